@@ -24,7 +24,7 @@ from solvent.runtime.pallets import groups, system, tasks
 from solvent.runtime.pallets.blobs import Item, Placement
 from solvent.runtime.state import State
 
-DOWNLOADS = 2
+MAX_DOWNLOADS = 2
 """Base models that are downloaded at once."""
 ROOT_BYTES = 32
 
@@ -45,13 +45,13 @@ class BaseModels:
         """Note that peers did not serve a blob of a placement."""
         self._refused.add(placement_id)
 
-    def forget_others(self, names: set[bytes]) -> None:
-        """Forget all placements but these."""
-        self._tried &= names
-        self._refused &= names
+    def prune(self, placement_ids: set[bytes]) -> None:
+        """Drop what is recorded of all placements but these."""
+        self._tried &= placement_ids
+        self._refused &= placement_ids
 
-    def is_first(self, nursery: trio.Nursery, state: State, placement_id: bytes, placement: Placement) -> bool:
-        """Return whether a placement waits for its base model, and start that download when it is due.
+    def ensure_download(self, nursery: trio.Nursery, state: State, placement_id: bytes, placement: Placement) -> bool:
+        """Start the download of a placement's base model if it is due, and return whether the placement waits for it.
 
         Peers come first if most of the start is here, since the rest was probably uploaded. Otherwise they come last:
         a submitter uploads what its node is asked for.
@@ -69,13 +69,11 @@ class BaseModels:
         seconds = (placement.deadline - system.CLOCK.get(state)) * block.slot_milliseconds / 1000
         if url in self._running:
             return True
-        if len(self._running) >= DOWNLOADS or seconds <= 0:
+        if len(self._running) >= MAX_DOWNLOADS or seconds <= 0:
             return False
         self._running.add(url)
         request = _encode_request(state, placement_id, url, items, missing)
-        nursery.start_soon(
-            self._download, placement_id, url, request, missing, seconds / 2
-        )  # the other half is for peers
+        nursery.start_soon(self._download, placement_id, url, request, missing, seconds / 2)  # peers get the rest
         return True
 
     async def _download(
@@ -102,7 +100,7 @@ class BaseModels:
             assert child.stdout is not None
             try:
                 while (root := await _read(child.stdout, ROOT_BYTES)) in sizes:
-                    await self._keep(child.stdout, root, sizes[root])
+                    await self._store_tensor(child.stdout, root, sizes[root])
                 if await child.wait():
                     errors.seek(0)
                     raise BlobError(errors.read().decode(errors="replace").strip().rpartition("\n")[2])
@@ -112,7 +110,7 @@ class BaseModels:
                     await child.stdout.aclose()
                     await child.wait()
 
-    async def _keep(self, stream: trio.abc.ReceiveStream, root: bytes, size: int) -> None:
+    async def _store_tensor(self, stream: trio.abc.ReceiveStream, root: bytes, size: int) -> None:
         upload = self._store.begin(root, size, CACHED, 0)
         try:
             while upload.offset < size and (piece := await stream.receive_some(min(size - upload.offset, UNIT_BYTES))):

@@ -48,7 +48,7 @@ class Bucket:
         except Exception as error:  # fsspec passes on the errors of whichever libraries are below it
             raise BlobUnavailable(f"the blob store {self.url} failed: {type(error).__name__}: {error}") from None
 
-    async def survey(self) -> tuple[dict[bytes, int], set[bytes]]:
+    async def list_blobs(self) -> tuple[dict[bytes, int], set[bytes]]:
         """Return the sizes of the complete blobs, and the roots of incomplete ones."""
         # Writing first tests the credentials, and tells a missing bucket from an empty one.
         await self._call(self._files.pipe_file, f"{self.url}/README", b"The blobs of one Solvent node.\n")
@@ -91,7 +91,7 @@ class Bucket:
 
 
 def open_bucket(url: str, endpoint: str = "") -> Bucket:
-    """Prepare ``s3://BUCKET/PREFIX`` without connecting. Credentials are AWS's usual ones. Raises `BucketInvalid`."""
+    """Prepare ``s3://BUCKET/PREFIX`` without connecting. Credentials are AWS's default ones. Raises `BucketInvalid`."""
     if not re.fullmatch(r"s3://[^/\s]+(/\S*)?", url):
         raise BucketInvalid(f"{url!r} is not a URL such as s3://bucket/node-1")
     limits = {"connect_timeout": CONNECT_SECONDS, "read_timeout": SILENCE_SECONDS, "retries": {"max_attempts": 1}}

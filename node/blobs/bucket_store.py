@@ -47,7 +47,7 @@ class BucketStore(BlobStore):
         """Blobs whose bytes are in the bucket."""
         self._unsaved: dict[bytes, None] = {}
         """Blobs whose bytes or owner have yet to be copied, oldest first."""
-        self._doomed: set[bytes] = set()
+        self._to_delete: set[bytes] = set()
         self._in_use: Counter[bytes] = Counter()
         self._has_work = trio.Event()
         self.failure = ""
@@ -56,7 +56,7 @@ class BucketStore(BlobStore):
         """False after a failed read. A bucket that is only full can still be read."""
         self._next_warning = 0.0
         for path in self.folder.glob(f"??/*{SAVED_SUFFIX}"):
-            with suppress(ValueError):  # torn by a crash: the survey finds the blob again
+            with suppress(ValueError):  # torn by a crash: `_reconcile` finds the blob again
                 self._add_saved(bytes.fromhex(path.stem), int(path.read_text()))
         self._unsaved = dict.fromkeys(root for root in self._entries if root not in self._saved)
         for path in self._fetching.glob("*.copy"):
@@ -82,7 +82,7 @@ class BucketStore(BlobStore):
             self._queue(root)
 
     def _queue(self, root: bytes) -> None:
-        self._doomed.discard(root)
+        self._to_delete.discard(root)
         self._unsaved[root] = None
         self._has_work.set()
 
@@ -92,7 +92,7 @@ class BucketStore(BlobStore):
         self._remote.discard(root)
         self._saved.discard(root)
         self._unsaved.pop(root, None)
-        self._doomed.add(root)
+        self._to_delete.add(root)
         self._has_work.set()
 
     def require_readable(self, root: bytes) -> None:
@@ -108,7 +108,7 @@ class BucketStore(BlobStore):
         entry = self._entries[root]
         self._mark_used(entry)
         for first in range(start, end, RANGE_BYTES):
-            data = await self._ask(self._bucket.get(root, first, min(first + RANGE_BYTES, end)))
+            data = await self._read_bucket(self._bucket.get(root, first, min(first + RANGE_BYTES, end)))
             entry.was_served |= first + len(data) == entry.size
             for at in range(0, len(data), UNIT_BYTES):
                 yield data[at : at + UNIT_BYTES]
@@ -135,7 +135,7 @@ class BucketStore(BlobStore):
     @property
     def is_settled(self) -> bool:
         """Whether the bucket has exactly this node's blobs."""
-        return not (self.failure or self._unsaved or self._doomed)
+        return not (self.failure or self._unsaved or self._to_delete)
 
     async def run(self) -> None:
         """Copy new blobs to the bucket and delete evicted ones, until cancelled. After a failure, start over."""
@@ -155,8 +155,8 @@ class BucketStore(BlobStore):
             self._next_warning = trio.current_time() + WARNING_SECONDS
             logger.warning("%s; new blobs stay on disk until it works again", error)
 
-    async def _ask(self, reading: Awaitable[T]) -> T:
-        """Read from the bucket. If that fails, refuse further reads until the next survey succeeds."""
+    async def _read_bucket(self, reading: Awaitable[T]) -> T:
+        """Read from the bucket. If that fails, refuse further reads until the next listing succeeds."""
         try:
             return await reading
         except BlobUnavailable as error:
@@ -167,7 +167,7 @@ class BucketStore(BlobStore):
 
     async def _reconcile(self) -> None:
         """Learn the blobs that only the bucket knows, as after the loss of the disk, and those that it has lost."""
-        sizes, incomplete = await self._ask(self._bucket.survey())
+        sizes, incomplete = await self._read_bucket(self._bucket.list_blobs())
         for root in [root for root in self._saved if sizes.get(root) != self._entries[root].size]:
             self._saved.remove(root)
             if root in self._remote:
@@ -175,8 +175,8 @@ class BucketStore(BlobStore):
                 self.remove(root)
             else:
                 self._queue(root)
-        self._doomed |= incomplete - self._entries.keys()
-        for root in sizes.keys() - self._entries.keys() - self._doomed:
+        self._to_delete |= incomplete - self._entries.keys()
+        for root in sizes.keys() - self._entries.keys() - self._to_delete:
             owner, unit_roots = await self._bucket.get_meta(root)
             if root not in self._entries:
                 self.path(root).parent.mkdir(exist_ok=True)
@@ -189,10 +189,10 @@ class BucketStore(BlobStore):
         """Copy or delete one blob; if there is none, wait."""
         self._has_work = trio.Event()
         self._trim()
-        if self._doomed:
-            root = next(iter(self._doomed))
+        if self._to_delete:
+            root = next(iter(self._to_delete))
             await self._bucket.delete(root)
-            self._doomed.discard(root)
+            self._to_delete.discard(root)
         elif self._unsaved:
             await self._save(next(iter(self._unsaved)))
         else:

@@ -1,6 +1,6 @@
 """The catalog: which blobs belong to which task, for the tasks whose submitter or solver uploads to this node.
 
-The chain forgets a task's start when it ends, and never knows its checkpoints. So the node writes them down, in one
+The chain prunes a task's start when it ends, and never knows its checkpoints. So the node writes them down, in one
 file for each task under ``blobs/tasks``. A store without that folder is catalogued from what the chain still has.
 A task that continues a catalogued one is added too, since it may need that model.
 
@@ -141,7 +141,7 @@ class Catalog:
                     await self._read_proof(task_id, record.manifest)
 
     def prune(self) -> None:
-        """Forget the ended tasks of which no blob is left."""
+        """Drop the ended tasks of which no blob is left."""
         stored = self._store.entries.keys()
         for task_id, record in list(self.tasks.items()):
             if record.ended and stored.isdisjoint(record.roots):

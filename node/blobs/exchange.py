@@ -22,11 +22,11 @@ from solvent.node.config import RELAY_BANDWIDTH
 from solvent.p2p.interface import Host
 from solvent.rpc.node_view import RelayCounts
 
-FETCHES = 8
+MAX_FETCHES = 8
 """Blobs that are fetched at once."""
 MISSING_SECONDS = 2.0
 """For how long peers are not asked again for a blob that none of them held."""
-_MISSING = 1024
+_MAX_MISSING = 1024
 
 logger = logging.getLogger("solvent.blobs")
 
@@ -111,8 +111,8 @@ class BlobExchange:
     def _start(self, root: bytes, is_owed: bool) -> Fetch:
         if self._nursery is None or self._missing.get(root, 0.0) > trio.current_time():
             raise BlobMissing(f"neither this node nor a peer of it holds blob {root.hex()}")
-        if len(self._fetches) >= FETCHES and not is_owed:
-            raise BlobBusy(f"{FETCHES} blobs are being fetched from peers already; try again")
+        if len(self._fetches) >= MAX_FETCHES and not is_owed:
+            raise BlobBusy(f"{MAX_FETCHES} blobs are being fetched from peers already; try again")
         fetch = self._fetches[root] = Fetch(root, self._host, self._store, self._streams, self._idle_seconds)
         self._nursery.start_soon(self._run, fetch)
         return fetch
@@ -128,5 +128,5 @@ class BlobExchange:
             self._store.wanted.note(fetch.root)
             self._missing[fetch.root] = trio.current_time() + MISSING_SECONDS
             self._missing.move_to_end(fetch.root)
-            while len(self._missing) > _MISSING:
+            while len(self._missing) > _MAX_MISSING:
                 self._missing.popitem(last=False)

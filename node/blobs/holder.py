@@ -34,9 +34,9 @@ from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
 from solvent.runtime.trees import FAN_LEVELS, PADDING
 
-AGAIN_BLOCKS = 8
+RESEND_BLOCKS = 8
 """A call that did not show its effect after so many blocks is sent again."""
-FETCHES = 2
+MAX_FETCHES = 2
 """Blobs that are fetched for others at once; the node's users come first."""
 LANES = 4
 """Blobs of one placement that are fetched at once."""
@@ -46,11 +46,11 @@ logger = logging.getLogger("solvent.holder")
 
 def chunk_proof(unit_roots: list[bytes], size: int, chunk: int, unit: bytes) -> tuple[bytes, tuple[bytes, ...]]:
     """Return a chunk of a blob and its Merkle path, from the unit that contains it and the roots of all units."""
-    place = chunk % UNIT_CHUNKS
-    path = tensor_tree(unit).path(place)
+    index = chunk % UNIT_CHUNKS
+    path = tensor_tree(unit).path(index)
     if size > UNIT_BYTES:  # the last unit may be a lower tree, with padding to its right
         path += (*PADDING[len(path) : FAN_LEVELS], *unit_tree(unit_roots).path(chunk // UNIT_CHUNKS))
-    return unit[place * CHUNK_BYTES : (place + 1) * CHUNK_BYTES], path
+    return unit[index * CHUNK_BYTES : (index + 1) * CHUNK_BYTES], path
 
 
 class HoldingNode(NodeView, Protocol):
@@ -70,21 +70,21 @@ class BlobHolder:
     def __init__(self, node: HoldingNode, signer: Signer, bond: int, base_command: Sequence[str] = ()) -> None:
         """Create a holder. ``base_command`` downloads base models; without it, they come from peers."""
         self._node, self._signer, self._bond = node, signer, bond
-        self._bases = BaseModels(node.blobs, base_command)
+        self._base_models = BaseModels(node.blobs, base_command)
         self._sent: dict[Record, int] = {}
-        self._fetches = trio.CapacityLimiter(FETCHES)
-        self._arriving: set[tuple[bytes, int]] = set()
+        self._fetches = trio.CapacityLimiter(MAX_FETCHES)
+        self._running_lanes: set[tuple[bytes, int]] = set()
         """(placement, lane) of the fetches that run."""
-        self._hindered: set[bytes] = set()
-        """Blobs that this node could not store since it last looked."""
+        self._unstored: set[bytes] = set()
+        """Blobs that this node could not store since the last block."""
         self._judged: dict[bytes, bool | None] = {}
         """Task -> whether its data are the samples that it names; None while they are read."""
         self._answering: set[ChallengeKey] = set()
-        self._was_registered = self._is_told = False
+        self._was_registered = self._has_warned = False
 
     async def run(self) -> None:
         """Perform the holder's duties after every block, until cancelled."""
-        heard, head = 0, None
+        notifications, head = 0, None
         async with trio.open_nursery() as nursery:
             while True:
                 try:
@@ -92,7 +92,7 @@ class BlobHolder:
                         self._look(nursery)
                 except (SolventError, OSError) as error:
                     logger.warning("the holder failed, and retries after the next block: %s", error)
-                heard = await self._node.bell.wait(heard)
+                notifications = await self._node.bell.wait(notifications)
 
     def _look(self, nursery: trio.Nursery) -> None:
         state, account = self._node.ledger.state(), self._signer.public
@@ -102,22 +102,22 @@ class BlobHolder:
             self._register()
             return
         self._was_registered = True
-        self._hindered.clear()
-        self._judged = {name: verdict for name, verdict in self._judged.items() if blobs.status(state, name)}
-        due = {name: placed for name, placed in blobs.PLACEMENTS.items(state) if Seat(account, False) in placed.seats}
-        self._bases.forget_others(set(due))
-        for name, placement in due.items():
-            missing = [item for item in blobs.ITEMS.get(state, name) or () if not self._has(item)]
-            if not self._bases.is_first(nursery, state, name, placement):
-                self._fetch_all(nursery, name, missing)
-            if not missing and self._is_true(nursery, name, tasks.TASKS.get(state, name)):
-                self._send("sign_receipt", blobs.SignReceipt(name))
+        self._unstored.clear()
+        self._judged = {key: verdict for key, verdict in self._judged.items() if blobs.status(state, key)}
+        due = {key: placed for key, placed in blobs.PLACEMENTS.items(state) if Seat(account, False) in placed.seats}
+        self._base_models.prune(set(due))
+        for placement_id, placement in due.items():
+            missing = [item for item in blobs.ITEMS.get(state, placement_id) or () if not self._has(item)]
+            if not self._base_models.ensure_download(nursery, state, placement_id, placement):
+                self._fetch_all(nursery, placement_id, missing)
+            if not missing and self._is_valid(nursery, placement_id, tasks.TASKS.get(state, placement_id)):
+                self._send("sign_receipt", blobs.SignReceipt(placement_id))
         self._answer_all(nursery, state, account)
 
-    def _answer_all(self, nursery: trio.Nursery, state: State, account: bytes, name: bytes = b"") -> None:
+    def _answer_all(self, nursery: trio.Nursery, state: State, account: bytes, placement_id: bytes = b"") -> None:
         """Answer the challenges to an account: all, or those in one placement."""
         for key, _ in blobs.CHALLENGES.items(state):
-            if key.holder == account and name in (b"", key.placement) and key not in self._answering:
+            if key.holder == account and placement_id in (b"", key.placement) and key not in self._answering:
                 for item in (blobs.ITEMS.get(state, key.placement) or ())[key.item : key.item + 1]:
                     self._answering.add(key)
                     nursery.start_soon(self._answer, key, item)
@@ -128,71 +128,70 @@ class BlobHolder:
         if not self._was_registered:
             if self._can_register():
                 self._send("register_holder", blobs.RegisterHolder(self._bond))
-        elif not self._is_told:
-            self._is_told = True
+        elif not self._has_warned:
+            self._has_warned = True
             logger.warning("this account is no longer a holder; restart the node to register it again")
 
     def _can_register(self) -> bool:
         """Return whether the chain would accept the bond, since each try costs a fee. Logs once what is missing."""
         state, account = self._node.ledger.state(), self._signer.public
-        free, least = balances.free(state, account), blobs.parameters(state).minimum_bond
-        missing, wrong = self._bond + TOKEN - free, ""
-        if self._bond < least:
-            wrong = f"this network asks for a bond of {format_amount(least)} or more; see --holder-bond"
+        free, minimum_bond = balances.free(state, account), blobs.parameters(state).minimum_bond
+        missing, problem = self._bond + TOKEN - free, ""
+        if self._bond < minimum_bond:
+            problem = f"this network asks for a bond of {format_amount(minimum_bond)} or more; see --holder-bond"
         elif missing > 0:
-            wrong = f"send {show_amount(missing, 'up')} to {to_ss58(account)}, for its bond and fees"
-        if wrong and not self._is_told:
-            logger.warning("not registered as a holder yet: %s", wrong)
-        self._is_told = bool(wrong)
-        return not wrong
+            problem = f"send {show_amount(missing, 'up')} to {to_ss58(account)}, for its bond and fees"
+        if problem and not self._has_warned:
+            logger.warning("not registered as a holder yet: %s", problem)
+        self._has_warned = bool(problem)
+        return not problem
 
     def _has(self, item: Item) -> bool:
         return self._node.blobs.size(item.root) == item.size
 
-    def _is_true(self, nursery: trio.Nursery, name: bytes, task: tasks.Task | None) -> bool:
+    def _is_valid(self, nursery: trio.Nursery, placement_id: bytes, task: tasks.Task | None) -> bool:
         """Return whether a placement's content is valid. The chain ensures that for everything but a task's data."""
         if task is None:
             return True
-        if name not in self._judged:
-            self._judged[name] = None
-            nursery.start_soon(self._judge, name, task.spec)
-        return self._judged[name] is True
+        if placement_id not in self._judged:
+            self._judged[placement_id] = None
+            nursery.start_soon(self._judge, placement_id, task.spec)
+        return self._judged[placement_id] is True
 
-    async def _judge(self, name: bytes, spec: tasks.TaskSpec) -> None:
+    async def _judge(self, placement_id: bytes, spec: tasks.TaskSpec) -> None:
         """Check a task's data in the background."""
         try:
-            if not groups.is_private(
-                self._node.ledger.state(), name
-            ):  # else it is encrypted, and only readers can tell
+            # Private data is encrypted, and only its readers can check it.
+            if not groups.is_private(self._node.ledger.state(), placement_id):
                 async with self._node.blobs.on_disk(spec.data_blob) as path:
                     await trio.to_thread.run_sync(check_samples, path, spec.data)
             if spec.scalar_names and spec.scalars_blob != spec.scalars_root:
                 raise WrongSamples(f"its table of step scalars is not {spec.scalars_root.hex()}")
-            self._judged[name] = True
+            self._judged[placement_id] = True
         except (WrongSamples, FileNotFoundError) as error:  # a placement may leave the data out
-            self._judged[name] = False
-            logger.warning("no receipt for task %s: its data do not match its roots: %s", name.hex(), error)
+            self._judged[placement_id] = False
+            logger.warning("no receipt for task %s: its data do not match its roots: %s", placement_id.hex(), error)
         except (BlobUnavailable, OSError) as error:
-            self._judged.pop(name, None)
-            logger.warning("the data of task %s cannot be read: %s", name.hex(), error)
+            self._judged.pop(placement_id, None)
+            logger.warning("the data of task %s cannot be read: %s", placement_id.hex(), error)
 
-    def _fetch_all(self, nursery: trio.Nursery, name: bytes, missing: list[Item]) -> None:
+    def _fetch_all(self, nursery: trio.Nursery, placement_id: bytes, missing: list[Item]) -> None:
         """Begin to fetch what is missing of a placement, in those of its lanes that are idle."""
         for lane in range(LANES):
             items = [item for item in missing if item.root[0] % LANES == lane]
-            if items and (name, lane) not in self._arriving:
-                self._arriving.add((name, lane))
-                nursery.start_soon(self._fetch_lane, name, lane, items)
+            if items and (placement_id, lane) not in self._running_lanes:
+                self._running_lanes.add((placement_id, lane))
+                nursery.start_soon(self._fetch_lane, placement_id, lane, items)
 
-    async def _fetch_lane(self, name: bytes, lane: int, items: list[Item]) -> None:
+    async def _fetch_lane(self, placement_id: bytes, lane: int, items: list[Item]) -> None:
         """Fetch blobs in sequence until one fails. The next block restarts the lane."""
         try:
             for item in items:
                 if not await self._fetch(item):
-                    self._bases.note_refusal(name)
+                    self._base_models.note_refusal(placement_id)
                     return
         finally:
-            self._arriving.discard((name, lane))
+            self._running_lanes.discard((placement_id, lane))
 
     async def _fetch(self, item: Item) -> bool:
         """Fetch a blob from a peer, and return whether it arrived. One of the wrong size is not read."""
@@ -208,9 +207,9 @@ class BlobHolder:
             return False
         except (BlobError, OSError) as error:
             if isinstance(error, BlobTooLarge) and error.size != item.size:
-                return False  # not the promised blob, so the lack of room excuses nobody
+                return False  # not the promised blob, so the lack of space excuses nobody
             logger.warning("cannot store blob %s: %s", item.root.hex(), error)
-            self._hindered.add(item.root)
+            self._unstored.add(item.root)
             return False
         return True
 
@@ -232,7 +231,7 @@ class BlobHolder:
     def _send(self, call: str, args: Record) -> None:
         """Submit a call, unless it was sent a moment ago."""
         height = self._node.ledger.head_number
-        self._sent = {sent: at for sent, at in self._sent.items() if height - at < AGAIN_BLOCKS}
+        self._sent = {sent: at for sent, at in self._sent.items() if height - at < RESEND_BLOCKS}
         if args in self._sent:
             return
         self._sent[args] = height

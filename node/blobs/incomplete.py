@@ -17,7 +17,7 @@ _ZEROS = bytes(2 * UNIT_BYTES)
 """As long as the longest piece that the RPC server reads. A longer piece does not become a hole."""
 _MIN_HOLE_BYTES = 32 * 1024
 """Shorter holes would fragment a file."""
-_MISSING, _TAKEN, _HERE = 0, 1, 2
+_MISSING, _RESERVED, _STORED = 0, 1, 2
 
 
 class Upload:
@@ -97,7 +97,7 @@ class Upload:
         os.fsync(self._file.fileno())
 
     def finish(self) -> None:
-        """Move verified and synced bytes to their place."""
+        """Move verified and synced bytes to their final path."""
         self._file.close()
         self._on_end(self, self._unit_roots)
 
@@ -122,10 +122,10 @@ class PartialBlob:
 
     @property
     def is_whole(self) -> bool:
-        return self._states.count(_HERE) == self.count
+        return self._states.count(_STORED) == self.count
 
     def has(self, index: int) -> bool:
-        return self._states[index] == _HERE
+        return self._states[index] == _STORED
 
     def recover(self) -> Iterator[None]:
         """Recover the units of an earlier fetch, one at a time."""
@@ -133,7 +133,7 @@ class PartialBlob:
             expected = os.pread(self._units, _ROOT_BYTES, _ROOT_BYTES * index)
             if expected != _NO_ROOT and self._states[index] == _MISSING:
                 if compute_unit_root(self._read_unit(index), self.count == 1) == expected:
-                    self._states[index] = _HERE
+                    self._states[index] = _STORED
                 yield
 
     def take(self, start: int, most: int) -> range:
@@ -145,7 +145,7 @@ class PartialBlob:
             return range(0)
         last = first
         while last < self.count and last - first < most and self._states[last] == _MISSING:
-            self._states[last] = _TAKEN
+            self._states[last] = _RESERVED
             last += 1
         return range(first, last)
 
@@ -153,13 +153,13 @@ class PartialBlob:
         """Reserve those of these units that are missing."""
         for index in units:
             if self._states[index] == _MISSING:
-                self._states[index] = _TAKEN
+                self._states[index] = _RESERVED
 
     def pick_outstanding(self, most: int) -> range:
         """Return up to ``most`` units in a row that others have reserved, round-robin; none if there is none."""
-        first = self._states.find(_TAKEN, self._picked + 1)
-        last = first = first if first >= 0 else self._states.find(_TAKEN)
-        while 0 <= last < min(self.count, first + most) and self._states[last] == _TAKEN:
+        first = self._states.find(_RESERVED, self._picked + 1)
+        last = first = first if first >= 0 else self._states.find(_RESERVED)
+        while 0 <= last < min(self.count, first + most) and self._states[last] == _RESERVED:
             last += 1
         self._picked = last - 1
         return range(first, last)
@@ -167,14 +167,14 @@ class PartialBlob:
     def give_back(self, units: range) -> None:
         """Release reserved units that did not arrive, so that another source can take them."""
         for index in units:
-            if self._states[index] == _TAKEN:
+            if self._states[index] == _RESERVED:
                 self._states[index] = _MISSING
 
     def write(self, index: int, data: bytes, unit_root: bytes = b"") -> None:
         """Store a verified unit, with its root if that is known. Raises ``OSError``."""
         _write_all(self._file, data, index * UNIT_BYTES)
         _write_all(self._units, unit_root or compute_unit_root(data, self.count == 1), index * _ROOT_BYTES)
-        self._states[index] = _HERE
+        self._states[index] = _STORED
 
     def read(self, start: int, end: int) -> bytes:
         """Read bytes of units that have arrived."""

@@ -27,11 +27,11 @@ def find_pinned(state: State, owners: Mapping[bytes, str], holder: bytes = b"") 
         if proof is not None:
             named.add(proof.manifest)
     awaited = find_starts(state)
-    for name, placement in blobs.PLACEMENTS.items(state):
+    for placement_id, placement in blobs.PLACEMENTS.items(state):
         if any(seat.holder == holder for seat in placement.seats):
-            named |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
+            named |= {item.root for item in blobs.ITEMS.get(state, placement_id) or ()}
         elif placement.status in (blobs.PlacementStatus.DRAWING, blobs.PlacementStatus.PLACING):
-            awaited |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
+            awaited |= {item.root for item in blobs.ITEMS.get(state, placement_id) or ()}
     return {root for root, owner in owners.items() if root in named or (owner != CACHED and root in awaited)}
 
 
@@ -43,9 +43,11 @@ def find_starts(state: State) -> set[bytes]:
 def find_delivered(state: State) -> set[bytes]:
     """Return the tensors of demanded states that committees hold, and that no other placement waits for."""
     delivered, awaited = set[bytes](), set[bytes]()
-    for name, placement in blobs.PLACEMENTS.items(state):
-        is_delivered = placement.status == blobs.PLACED and blobs.FALLBACKS.contains(state, name)
-        (delivered if is_delivered else awaited).update(item.root for item in blobs.ITEMS.get(state, name) or ())
+    for placement_id, placement in blobs.PLACEMENTS.items(state):
+        is_delivered = placement.status == blobs.PLACED and blobs.FALLBACKS.contains(state, placement_id)
+        (delivered if is_delivered else awaited).update(
+            item.root for item in blobs.ITEMS.get(state, placement_id) or ()
+        )
     return delivered - awaited
 
 

@@ -192,7 +192,7 @@ class Retention(EvictionPolicy):
     async def run(self, bell: Notifier) -> None:
         """Make a pass whenever the chain may have changed, until cancelled."""
         while True:
-            heard = bell.count
+            notifications = bell.count
             began = time.thread_time()
             try:
                 await self.tidy()
@@ -202,7 +202,7 @@ class Retention(EvictionPolicy):
                 logger.exception("the blob catalog could not be updated; please report this bug")
                 await trio.sleep(SWEEP_SECONDS)
             await trio.sleep(min(PAUSE_FACTOR * (time.thread_time() - began), MAX_PAUSE_SECONDS))
-            await bell.wait(heard)
+            await bell.wait(notifications)
 
     async def tidy(self) -> None:
         """Bring the catalog up to date, and delete the finished work that exceeds its share of the capacity."""

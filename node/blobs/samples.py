@@ -23,7 +23,7 @@ from solvent.runtime.vm.job import DataSource
 
 LENGTH_BYTES = 8
 MAXIMUM_HEADER = 1024 * 1024
-"""Bytes of names, shapes and places that workers allow beside the samples."""
+"""Bytes of names, shapes and offsets that workers allow beside the samples."""
 
 
 class WrongSamples(SolventError):

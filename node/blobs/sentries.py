@@ -34,8 +34,8 @@ WAIT_SECONDS = 20.0
 """How long one attempt waits for the sentries. Their fetches outlast it, and the next block starts another."""
 _FIRST_PAUSE_SECONDS = 0.05
 _LONGEST_PAUSE_SECONDS = 1.0
-_OPEN_POLLS = 4
-_REMEMBERED = 1024
+_MAX_OPEN_POLLS = 4
+_MAX_TRACKED_FETCHES = 1024
 
 logger = logging.getLogger("solvent.blobs")
 
@@ -75,7 +75,7 @@ class BlobRelay:
         if fetch is None:
             return "stored"
         self._fetches[peer, root] = fetch
-        if len(self._fetches) > _REMEMBERED:
+        if len(self._fetches) > _MAX_TRACKED_FETCHES:
             del self._fetches[next(iter(self._fetches))]
         return "fetching"
 
@@ -86,7 +86,7 @@ class Sentries:
     def __init__(self, host: Host, exchange: BlobExchange) -> None:
         self._host = host
         self._exchange = exchange
-        self._polls = trio.CapacityLimiter(_OPEN_POLLS)
+        self._polls = trio.CapacityLimiter(_MAX_OPEN_POLLS)
 
     async def find(self, root: bytes) -> StoredBlob | ArrivingBlob:
         """Return a blob that this node must hold, after its sentries have tried to fetch it.

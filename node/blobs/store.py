@@ -2,7 +2,7 @@
 
 A blob's *identity* is the root of the hash tree over its 4 KiB chunks (`solvent.runtime.commitments.tensor_root`). An
 *upload* writes into ``incoming/`` and may be resumed where it broke off; a *fetch* from peers writes into
-``fetching/``. Only when all bytes are there and hash to the name does the file move to its place, so a file under its
+``fetching/``. Only when all bytes are there and hash to the name does the file get its final path, so a file under its
 root is always complete and correct. The *owner* of a blob is the account that uploaded it first; a *cached* one was
 fetched and has none. Whoever uploads it again only *offers* it. A *pinned* blob is named by the chain, and a *reserved*
 one is owed to it by a validator. Both stay. The store's `EvictionPolicy` says which others go when space is needed, and
@@ -245,31 +245,31 @@ class BlobStore:
         partial_blob = self._partial_blobs[root] = PartialBlob(path, root, size)
         return partial_blob
 
-    def _make_room(self, size: int, wanted: Path, purpose: Purpose, uploader: str) -> None:
-        """Evict interrupted parts, then unpinned blobs, until ``size`` more bytes of the part at ``wanted`` fit."""
+    def _make_room(self, size: int, target: Path, purpose: Purpose, uploader: str) -> None:
+        """Evict interrupted parts, then unpinned blobs, until ``size`` more bytes of the part at ``target`` fit."""
         missing = self.used() + size - self.limit()
         folders = (self._fetching,) if purpose is Purpose.FETCH else (self._fetching, self._incoming)
         if missing > 0:
             for path, kept in self._abandoned_blobs(*folders).items():
-                if path != wanted:
+                if path != target:
                     path.unlink(missing_ok=True)
                     path.with_suffix(UNITS_SUFFIX).unlink(missing_ok=True)
                     missing -= kept
         if missing <= 0:
             return
-        idle = self._list_evictable(purpose, uploader, self._held())
-        lacking = missing - sum(self._entries[root].size for root in idle)
-        if lacking > 0 and self.follows_disk:
+        evictable = self._list_evictable(purpose, uploader, self._held())
+        shortfall = missing - sum(self._entries[root].size for root in evictable)
+        if shortfall > 0 and self.follows_disk:
             raise BlobQuotaExceeded(
-                f"the blob cannot be stored: No space left on device, which lacks {lacking} of its {size} bytes; "
+                f"the blob cannot be stored: No space left on device, which lacks {shortfall} of its {size} bytes; "
                 "wait for open tasks to end, or free space on the node's disk"
             )
-        if lacking > 0:
+        if shortfall > 0:
             raise BlobQuotaExceeded(
-                f"no room for {size} bytes: the store keeps at most {self.limit()}, which is {lacking} too few; "
+                f"no room for {size} bytes: the store keeps at most {self.limit()}, which is {shortfall} too few; "
                 "wait for open tasks to end, or raise the node's --blob-capacity"
             )
-        for root in idle:
+        for root in evictable:
             if missing <= 0:
                 return
             missing -= self._entries[root].size

@@ -1,4 +1,4 @@
-"""What each blob is good for, by the tasks that name it. A blob of several tasks has the highest of its worths."""
+"""Each blob's eviction priority, from the tasks that name it. A blob of several tasks has the highest."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class Worth(IntEnum):
     """The kinds of finished work, in the order in which they are evicted."""
 
     SUPERSEDED = auto()
-    """A checkpoint of a task that its run has gone on from."""
+    """A checkpoint of a task that its run has continued."""
     CHECKPOINT = auto()
     """Any other state before a task's last. Its submitter may still be downloading it."""
     INPUT = auto()
@@ -96,21 +96,21 @@ class Usage:
             self.training.update(record.solvers)
 
     def _add_ended(self, record: TaskBlobs, is_continued: bool, is_replaced: bool) -> None:
-        self._raise(record.roots, Worth.SUPERSEDED if is_continued else Worth.CHECKPOINT)
-        self._raise(record.inputs, Worth.INPUT)
+        self._raise_worth(record.roots, Worth.SUPERSEDED if is_continued else Worth.CHECKPOINT)
+        self._raise_worth(record.inputs, Worth.INPUT)
         if not record.continues:
-            self._raise(record.start, Worth.INPUT)
+            self._raise_worth(record.start, Worth.INPUT)
         if record.status != SETTLED:
             return
         model = (*record.final, *record.frozen)
-        self._raise(model, Worth.EARLIER_MODEL if is_replaced else Worth.MODEL)
-        self._raise(record.summaries, Worth.MODEL)
+        self._raise_worth(model, Worth.EARLIER_MODEL if is_replaced else Worth.MODEL)
+        self._raise_worth(record.summaries, Worth.MODEL)
         buyer = record.submitters[0]
         self.accounts |= dict.fromkeys(record.submitters, buyer)
         for root in (*model, *record.summaries):
             self.buyers.setdefault(root, set()).add(buyer)
             self.settled_at[root] = max(record.ended, self.settled_at.get(root, 0))
 
-    def _raise(self, roots: Iterable[bytes], worth: Worth) -> None:
+    def _raise_worth(self, roots: Iterable[bytes], worth: Worth) -> None:
         for root in roots:
             self._worth[root] = max(worth, self._worth.get(root, worth))

@@ -60,50 +60,50 @@ class ValidatorHolder(BlobHolder):
     def __init__(self, node: HoldingNode, signer: Signer, bond: int = 0) -> None:
         super().__init__(node, signer, bond)
         self._fetches = trio.CapacityLimiter(math.inf)
-        self._trying: dict[bytes, int] = {}
+        self._fetching_since: dict[bytes, int] = {}
         """Placement -> the clock height since which nothing on this node has hindered its fetch."""
         self._reserved: set[tuple[bytes, int]] = set()
         """(root, size) of the tensors of the admitted states."""
         self._running: dict[trio.CancelScope, Item] = {}
         self._waiting: set[bytes] = set()
-        """Placements that were not admitted at the last look."""
+        """Placements that were not admitted after the last block."""
 
     def _look(self, nursery: trio.Nursery) -> None:
         state, key = self._node.ledger.state(), self._signer.public
-        trying, self._trying = self._trying, {}
-        hindered, self._hindered = self._hindered, set()
-        names = blobs.list_validator_seats(state, [key])
-        admitted = self._reserve(state, names)
-        for name in names:
-            account, placement = blobs.seat_owner(state, name, key), blobs.PLACEMENTS.get(state, name)
-            items = blobs.ITEMS.get(state, name) or ()
-            self._answer_all(nursery, state, account, name)
+        since, self._fetching_since = self._fetching_since, {}
+        unstored, self._unstored = self._unstored, set()
+        placement_ids = blobs.list_validator_seats(state, [key])
+        admitted = self._reserve(state, placement_ids)
+        for placement_id in placement_ids:
+            account, placement = blobs.seat_owner(state, placement_id, key), blobs.PLACEMENTS.get(state, placement_id)
+            items = blobs.ITEMS.get(state, placement_id) or ()
+            self._answer_all(nursery, state, account, placement_id)
             if placement is None or Seat(account, False) not in placement.seats:
                 continue
             missing = [item for item in items if not self._has(item)]
             if not missing:
-                self._send("sign_receipt", blobs.SignReceipt(name))
-            elif name in admitted:
-                self._fetch_all(nursery, name, missing)
-                if self._is_connected() and hindered.isdisjoint(item.root for item in items):
-                    self._trying[name] = trying.get(name, system.CLOCK.get(state))
-                    self._report(state, name, items)
+                self._send("sign_receipt", blobs.SignReceipt(placement_id))
+            elif placement_id in admitted:
+                self._fetch_all(nursery, placement_id, missing)
+                if self._is_connected() and unstored.isdisjoint(item.root for item in items):
+                    self._fetching_since[placement_id] = since.get(placement_id, system.CLOCK.get(state))
+                    self._report(state, placement_id, items)
 
-    def _reserve(self, state: State, names: Sequence[bytes]) -> list[bytes]:
-        """Give the store's room to the states that are admitted, stop fetching the others, and return the former."""
-        asked = _list_asked(state, set(names)) if names else []
-        room = self._node.blobs.reservable() if asked else 0
-        admitted = admit(asked, room)
-        self._reserved = {(blob.root, blob.size) for name in admitted for blob in blobs.ITEMS.get(state, name) or ()}
+    def _reserve(self, state: State, placement_ids: Sequence[bytes]) -> list[bytes]:
+        """Give the store's space to the states that are admitted, stop fetching the others, and return the former."""
+        demands = _list_demanded(state, set(placement_ids)) if placement_ids else []
+        room = self._node.blobs.reservable() if demands else 0
+        admitted = admit(demands, room)
+        self._reserved = {(blob.root, blob.size) for key in admitted for blob in blobs.ITEMS.get(state, key) or ()}
         self._node.blobs.reserve(self._signer.public, self._reserved)
         for scope, item in self._running.items():
             if (item.root, item.size) not in self._reserved:
                 scope.cancel()
-        for demand in asked:
+        for demand in demands:
             if demand.size > room and demand.placement not in self._waiting:
                 text = "Demanded state %s needs %d bytes, and the blob store has room for %d; raise --blob-capacity."
                 logger.warning(text, demand.placement.hex(), demand.size, max(room, 0))
-        self._waiting = {demand.placement for demand in asked}.difference(admitted)
+        self._waiting = {demand.placement for demand in demands}.difference(admitted)
         return admitted
 
     async def _fetch(self, item: Item) -> bool:
@@ -119,19 +119,25 @@ class ValidatorHolder(BlobHolder):
     def _is_connected(self) -> bool:
         return self._node.is_development or (self._node.peer_count() > 0 and not self._node.is_syncing())
 
-    def _report(self, state: State, name: bytes, items: tuple[Item, ...]) -> None:
+    def _report(self, state: State, placement_id: bytes, items: tuple[Item, ...]) -> None:
         """Report a state as missing, once this node has tried for all the time that its solver has."""
-        has_tried = system.CLOCK.get(state) - self._trying[name] >= blobs.compute_time(state, items)
-        if has_tried and blobs.may_report(state, self._signer.public, blobs.ReportMissing(name)):
-            self._send("report_missing", blobs.ReportMissing(name))
+        has_tried = system.CLOCK.get(state) - self._fetching_since[placement_id] >= blobs.compute_time(state, items)
+        if has_tried and blobs.may_report(state, self._signer.public, blobs.ReportMissing(placement_id)):
+            self._send("report_missing", blobs.ReportMissing(placement_id))
 
 
-def _list_asked(state: State, names: set[bytes]) -> list[DemandedState]:
+def _list_demanded(state: State, placement_ids: set[bytes]) -> list[DemandedState]:
     """Return those of these placements that a demand waits for."""
-    asked = []
+    demands = []
     for key, demand in disputes.DEMANDS.items(state):
-        name = demand.placement
-        if demand.open and name in names and (placement := blobs.PLACEMENTS.get(state, name)) is not None:
-            size = sum(item.size for item in blobs.ITEMS.get(state, name) or ())
-            asked.append(DemandedState(placement.since, name, tasks.require_task(state, key.task).solver, size))
-    return asked
+        placement_id = demand.placement
+        if (
+            demand.open
+            and placement_id in placement_ids
+            and (placement := blobs.PLACEMENTS.get(state, placement_id)) is not None
+        ):
+            size = sum(item.size for item in blobs.ITEMS.get(state, placement_id) or ())
+            demands.append(
+                DemandedState(placement.since, placement_id, tasks.require_task(state, key.task).solver, size)
+            )
+    return demands

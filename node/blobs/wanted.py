@@ -10,7 +10,7 @@ from collections import OrderedDict
 from collections.abc import Iterable
 from itertools import takewhile
 
-MOST = 16_384
+MAX_ROOTS = 16_384
 """How many roots are remembered. A third party that requests more between two polls of a solver delays a verifier by
 another attempt."""
 
@@ -20,26 +20,26 @@ class RequestedBlobs:
 
     def __init__(self) -> None:
         self.count = 0
-        """Questions so far."""
-        self._asked: OrderedDict[bytes, int] = OrderedDict()
-        """Root -> which question was the last for it."""
+        """The number of requests so far."""
+        self._requests: OrderedDict[bytes, int] = OrderedDict()
+        """Root -> the number of its latest request."""
 
     def note(self, root: bytes) -> None:
         """Record a request for a blob that this node lacks."""
         self.count += 1
-        self._asked[root] = self.count
-        self._asked.move_to_end(root)
-        if len(self._asked) > MOST:
-            self._asked.popitem(last=False)
+        self._requests[root] = self.count
+        self._requests.move_to_end(root)
+        if len(self._requests) > MAX_ROOTS:
+            self._requests.popitem(last=False)
 
     def forget(self, root: bytes) -> None:
         """Remove a blob that has arrived."""
-        self._asked.pop(root, None)
+        self._requests.pop(root, None)
 
     def among(self, roots: Iterable[bytes]) -> list[bytes]:
         """Return those of the given blobs that somebody is waiting for."""
-        return [root for root in roots if root in self._asked]
+        return [root for root in roots if root in self._requests]
 
     def since(self, count: int) -> list[bytes]:
         """Return the blobs requested after a given number of requests, the latest first."""
-        return [root for root, _ in takewhile(lambda item: item[1] > count, reversed(self._asked.items()))]
+        return [root for root, _ in takewhile(lambda item: item[1] > count, reversed(self._requests.items()))]

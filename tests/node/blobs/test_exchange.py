@@ -23,7 +23,7 @@ from solvent.chain.network.messages import (
     encode_message,
 )
 from solvent.node.blobs.errors import BlobBusy, BlobDiskFull, BlobMissing, BlobQuotaExceeded, BlobUnavailable
-from solvent.node.blobs.exchange import FETCHES
+from solvent.node.blobs.exchange import MAX_FETCHES
 from solvent.node.blobs.fetch import HEDGE_SECONDS
 from solvent.node.blobs.server import BURST_BYTES, BYTES_PER_SECOND, STREAMS_PER_PEER, BandwidthLimits
 from solvent.node.blobs.units import UNIT_BYTES
@@ -321,10 +321,10 @@ async def test_concurrent_requests_for_one_blob_share_one_fetch_and_too_many_blo
                 await asker.get(root)
 
         async with trio.open_nursery() as nursery:
-            for number in range(1, FETCHES):
+            for number in range(1, MAX_FETCHES):
                 nursery.start_soon(fail, bytes([number]) * 32)
             async with reading(asker, tensor_root(data)) as first, reading(asker, tensor_root(data)) as second:
-                await until(lambda: len(asker.exchange._fetches) == FETCHES)
+                await until(lambda: len(asker.exchange._fetches) == MAX_FETCHES)
                 with pytest.raises(BlobBusy):
                     await asker.get(bytes([99]) * 32)
                 gate.set()

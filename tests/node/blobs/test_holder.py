@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from solvent.client import Client
-from solvent.node.blobs.holder import AGAIN_BLOCKS, chunk_proof
+from solvent.node.blobs.holder import RESEND_BLOCKS, chunk_proof
 from solvent.node.blobs.pins import find_pinned
 from solvent.node.blobs.units import UNIT_BYTES, UnitHasher
 from solvent.node.config import development_genesis
@@ -111,7 +111,7 @@ def test_a_holder_that_has_left_does_not_come_back_by_itself(holding: tuple[Node
     _, client = holding
     wait(lambda: client.read(blobs.HOLDERS, public_key(HOLDER)) is not None)
     assert client.submit_and_wait(HOLDER, "blobs", blobs.LeaveHolder()).ok
-    for _ in range(AGAIN_BLOCKS + 1):
+    for _ in range(RESEND_BLOCKS + 1):
         assert client.submit_and_wait(SUBMITTER, "system", system.Remark(b"")).ok
     assert client.read(blobs.HOLDERS, public_key(HOLDER)) is None
 

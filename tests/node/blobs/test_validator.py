@@ -128,7 +128,7 @@ def test_a_solver_that_stalls_many_states_delays_only_its_own() -> None:
     holder = ValidatorHolder(node, SeedSigner(derive_seed(key(ALICE))))
     holder._look(nursery)
     assert {call.args[1] for call in nursery.start_soon.call_args_list} == {*stalled[:STATES], market.name}
-    assert set(holder._trying) == {*stalled[:STATES], market.name}, "those that wait are not reported"
+    assert set(holder._fetching_since) == {*stalled[:STATES], market.name}, "those that wait are not reported"
 
 
 def test_the_oldest_state_that_fits_is_admitted_and_then_the_smallest() -> None:
@@ -170,7 +170,7 @@ def test_a_smaller_state_takes_the_space_of_a_stalled_fetch(tmp_path: Path) -> N
                 holder._look(nursery)
                 await trio.testing.wait_all_tasks_blocked()
                 assert fetching == {oldest[0].root, name}
-                assert set(holder._trying) == {market.name, name}
+                assert set(holder._fetching_since) == {market.name, name}
             nursery.cancel_scope.cancel()
 
     trio.run(play)
