@@ -3,7 +3,7 @@
 The author runs the same executive as an importer. It relies on the pool for signatures, which checked each one once.
 
 An extrinsic that does not fit never pays, so it must keep no other out, and cost the author next to nothing. The author
-therefore goes through the whole pool, and compares the weight and length that the pool knows with the room that is
+therefore goes through the whole pool, and compares the weight and length that the pool knows with the space that is
 left. It decodes only what seems to fit. If that proves wrong, it corrects the pool, and makes the mistake only once.
 """
 

@@ -28,7 +28,7 @@ from solvent.runtime.state import State
 
 HOLD_SLOTS = 32
 """A block that old is imported whatever it notes as final: honest authors held it back when it could mislead them."""
-MISS_SECONDS = 2.0
+PARENT_RETRY_SECONDS = 2.0
 """How often a missing parent is asked for again."""
 INVALID_POINTS = 100
 """What sending an invalid block costs: a ban."""
@@ -134,8 +134,8 @@ class Importer:
         """Blocks that a verified justification makes final once they are imported."""
         self._current: tuple[Arrival, Execution] | None = None
         self._busy_since = float("inf")
-        self._next_missing = 0.0
-        self._missed = 0
+        self._next_parent_request = 0.0
+        self._parent_requests = 0
 
     # --- reading
 
@@ -146,7 +146,7 @@ class Importer:
 
     @property
     def has_backlog(self) -> bool:
-        """Whether another block is in line behind the next one to finish. Block sync hands over nothing meanwhile.
+        """Whether another block is queued behind the next one to finish. Block sync hands over nothing meanwhile.
 
         Orphans and held blocks are no backlog, since any peer could then stop the sync by sending some.
         """
@@ -155,7 +155,7 @@ class Importer:
             executable.append(self._current[0].hash)
         return len(executable) > 1 or any(hash_ in self._children for hash_ in executable)
 
-    def is_swamped(self, now: float) -> bool:
+    def is_overloaded(self, now: float) -> bool:
         """Return whether the importer is overloaded: it has had blocks to execute for a whole slot without a break."""
         return now - self._busy_since > self._clock.slot_milliseconds / 1000
 
@@ -170,8 +170,8 @@ class Importer:
 
     def wake_at(self, now: float) -> float:
         """Return when the next early block is due; infinity if none waits."""
-        present = self._clock.slot_at(now)
-        starts = (self._clock.start_of(arrival.slot) for arrival in self._waiting.values() if arrival.slot >= present)
+        current = self._clock.slot_at(now)
+        starts = (self._clock.start_of(arrival.slot) for arrival in self._waiting.values() if arrival.slot >= current)
         return min((start for start in starts if start > now), default=float("inf"))
 
     # --- events
@@ -198,7 +198,7 @@ class Importer:
             return []
         if self.is_bad(header.parent):
             return self._reject(arrival, "its parent is invalid")
-        effects = self._sort(arrival, now)
+        effects = self._route(arrival, now)
         return [*effects, *self.on_promised(hash_, now)] if hash_ in self._promised else effects
 
     def clear(self) -> None:
@@ -230,11 +230,11 @@ class Importer:
             self._promised[hash_] = None
         while len(self._promised) > self.limits.promised:
             del self._promised[next(iter(self._promised))]
-        return self._review(now) if has_grown else []
+        return self._reroute_waiting(now) if has_grown else []
 
     def on_time(self, now: float) -> list[ImportEffect]:
         """Release early blocks that are due and held ones that are old enough, and request orphans' parents again."""
-        return [*self._review(now), *self._miss_again(now)]
+        return [*self._reroute_waiting(now), *self._request_parent_again(now)]
 
     def on_finalized(self, now: float) -> list[ImportEffect]:
         """Handle new finality: release held blocks, and drop blocks on abandoned forks."""
@@ -244,7 +244,7 @@ class Importer:
         ]
         for arrival in stale:
             self._stop_waiting(arrival)
-        return self._review(now)
+        return self._reroute_waiting(now)
 
     def work(self, now: float, out_of_time: Callable[[], bool]) -> list[ImportEffect]:
         """Execute whole extrinsics until ``out_of_time``, at most to the end of one block."""
@@ -265,7 +265,7 @@ class Importer:
                     return []
             layer = execution.finish()
             self._current = None
-            # What everybody else has long had need not survive a crash: it would only be fetched again.
+            # An old block need not survive a crash: peers have it, so it would only be fetched again.
             is_fresh = arrival.slot > self._clock.slot_at(now) - HOLD_SLOTS
             done: list[ImportEffect] = [*self._ledger.on_executed(layer, journal=is_fresh)]
         except InvalidBlock as error:
@@ -281,12 +281,12 @@ class Importer:
         for child in list(self._children.get(hash_, ())):
             arrival = self._waiting[child]
             self._stop_waiting(arrival)
-            effects += self._sort(arrival, now)
+            effects += self._route(arrival, now)
         return effects
 
     # --- stages
 
-    def _sort(self, arrival: Arrival, now: float) -> list[ImportEffect]:
+    def _route(self, arrival: Arrival, now: float) -> list[ImportEffect]:
         """Put a block into the stage where it belongs now."""
         header = arrival.header
         slot = arrival.slot
@@ -316,23 +316,23 @@ class Importer:
             self._ready[arrival.hash] = arrival
         return effects
 
-    def _review(self, now: float) -> list[ImportEffect]:
-        """Sort again every waiting block whose parent is known."""
+    def _reroute_waiting(self, now: float) -> list[ImportEffect]:
+        """Route again every waiting block whose parent is known."""
         effects: list[ImportEffect] = []
         for arrival in list(self._waiting.values()):
             if self._ledger.header(arrival.header.parent) is not None:
                 self._stop_waiting(arrival)
-                effects += self._sort(arrival, now)
+                effects += self._route(arrival, now)
         return effects
 
-    def _miss_again(self, now: float) -> list[ImportEffect]:
+    def _request_parent_again(self, now: float) -> list[ImportEffect]:
         """Request one missing parent again, round-robin, since no peer may have had it the first time.
 
         Otherwise an orphan would wait for ever, and so would its descendants.
         """
-        if now < self._next_missing:
+        if now < self._next_parent_request:
             return []
-        self._next_missing = now + MISS_SECONDS
+        self._next_parent_request = now + PARENT_RETRY_SECONDS
         orphans = [
             arrival
             for arrival in self._waiting.values()
@@ -340,8 +340,8 @@ class Importer:
         ]
         if not orphans:
             return []
-        self._missed += 1
-        orphan = orphans[self._missed % len(orphans)]
+        self._parent_requests += 1
+        orphan = orphans[self._parent_requests % len(orphans)]
         return [Missing(orphan.header.parent, orphan.header.number - 1, orphan.peer)]
 
     def _start(self) -> list[ImportEffect]:
@@ -386,9 +386,9 @@ class Importer:
 
     def _wait(self, arrival: Arrival) -> None:
         """Queue a block for later. A peer over its share loses its oldest block; then the oldest of all is dropped."""
-        mine = [other for other in self._waiting.values() if other.peer == arrival.peer]
-        if len(mine) >= self.limits.waiting_per_peer:
-            self._stop_waiting(mine[0])
+        of_peer = [other for other in self._waiting.values() if other.peer == arrival.peer]
+        if len(of_peer) >= self.limits.waiting_per_peer:
+            self._stop_waiting(of_peer[0])
         self._waiting[arrival.hash] = arrival
         self._children.setdefault(arrival.header.parent, []).append(arrival.hash)
         self._waiting_bytes += arrival.size

@@ -97,9 +97,8 @@ class Ledger:
         self._is_primary = is_primary
         self._primaries: dict[bytes, int] = {self.finalized: 0}
         """For each layer, the primary blocks from some finalized block up to it."""
-        self._strays: list[bytes] = []
-        """Blocks of the journal whose ancestors were not journaled, or whose rules are not those of their height: of no
-        use any more."""
+        self._stale_journal: list[bytes] = []
+        """Journaled blocks to delete: their ancestors are missing, or they ran the wrong runtime for their height."""
         for hash_, entry in store.journal():
             is_rooted = entry.block.header.parent == self.finalized or entry.block.header.parent in self._layers
             layer = layer_of(hash_, entry)
@@ -108,7 +107,7 @@ class Ledger:
                 if self._is_better(entry.block.header.number, hash_):
                     self.head, self.head_number = hash_, entry.block.header.number
             else:
-                self._strays.append(hash_)
+                self._stale_journal.append(hash_)
 
     def _follows_schedule(self, layer: Layer) -> bool:
         """Return whether a journaled block upgraded the runtime exactly if it had to. An older release, or one with
@@ -286,13 +285,13 @@ class Ledger:
         effects: list[Effect] = []
         if journal and not finalize:
             effects.append(Commit({JOURNAL + layer.hash: encode(entry_of(layer))}))
-        effects += self._choose(layer)
+        effects += self._update_best(layer)
         if finalize:
             commit, *rest = self.finalize(layer.hash)
             effects = [commit, *effects, *rest]
         return [*effects, *(ReportDefect(layer.block, defect) for defect in layer.defects)]
 
-    def _choose(self, layer: Layer) -> list[NewBest]:
+    def _update_best(self, layer: Layer) -> list[NewBest]:
         if not self._is_better(layer.header.number, layer.hash):
             return []
         if layer.header.parent == self.head:
@@ -300,7 +299,7 @@ class Ledger:
             return [NewBest(layer.hash, layer.header.number, (layer.hash,), ())]
         old = self._branch(self.head)
         self.head, self.head_number = layer.hash, layer.header.number
-        return [self._compare(old, self._branch(layer.hash))]
+        return [self._describe_reorg(old, self._branch(layer.hash))]
 
     def finalize(self, hash_: bytes, justification: bytes = b"") -> list[Effect]:
         """Make a layer final: fold it and its ancestors into the database, drop every layer on another fork.
@@ -322,9 +321,9 @@ class Ledger:
         for other, layer in self._layers.items():  # parents come first
             if layer.header.parent == hash_ or layer.header.parent in kept:
                 kept[other] = layer
-        for gone in (*(self._layers.keys() - kept.keys()), *self._strays):
-            batch[JOURNAL + gone] = None
-        self._strays = []
+        for dropped in (*(self._layers.keys() - kept.keys()), *self._stale_journal):
+            batch[JOURNAL + dropped] = None
+        self._stale_journal = []
         self._layers, self.finalized, self.finalized_number = kept, hash_, number
         self._primaries = {other: self._primaries[other] for other in (hash_, *kept)}
         effects: list[Effect] = [Commit(batch)]
@@ -339,7 +338,7 @@ class Ledger:
             has_parent = layer.header.parent == self.finalized or layer.header.parent in kept
             if has_parent and not is_unwanted(layer.header.number, hash_):
                 kept[hash_] = layer
-        batch: Batch = {JOURNAL + gone: None for gone in self._layers.keys() - kept.keys()}
+        batch: Batch = {JOURNAL + dropped: None for dropped in self._layers.keys() - kept.keys()}
         if not batch:
             return []
         before = self._branch(self.head)
@@ -376,9 +375,9 @@ class Ledger:
         for hash_, layer in self._layers.items():
             if self._is_better(layer.header.number, hash_):
                 self.head, self.head_number = hash_, layer.header.number
-        return self._compare(before, [*self._branch(self.head), *reversed(finalized)])
+        return self._describe_reorg(before, [*self._branch(self.head), *reversed(finalized)])
 
-    def _compare(self, old: list[Layer], new: list[Layer]) -> NewBest:
+    def _describe_reorg(self, old: list[Layer], new: list[Layer]) -> NewBest:
         """Return the change from one branch to the best one, both newest first and back to where they may part."""
         known, kept = {layer.hash for layer in old}, {layer.hash for layer in new}
         enacted = tuple(layer.hash for layer in reversed(new) if layer.hash not in known)

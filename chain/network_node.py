@@ -54,10 +54,10 @@ from solvent.chain.sync.warp import Warp, WarpOptions, WarpRefused, discard_proo
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.offences import HeaderEquivocation
 
-SWEPT_AT_ONCE = 2048
+WIPE_BATCH_SIZE = 2048
 
 NodeEffect = Effect | Imported | Missing | Equivocation | FinalityEffect | WarpRefused | CheckpointEffect
-"""What happens inside. Out come `Effect`, `Equivocation`, `ReportEquivocation`, `KeyInUse`, `FinalityBroken`,
+"""Internal effects. Callers get only `Effect`, `Equivocation`, `ReportEquivocation`, `KeyInUse`, `FinalityBroken`,
 `WarpRefused` and `CheckpointEffect`."""
 Step = Callable[[float], list[NodeEffect]]
 _VERDICTS: dict[bool | None, Literal["accept", "ignore", "reject"]] = {True: "accept", False: "ignore", None: "reject"}
@@ -94,14 +94,14 @@ class ChainNode:
         self.warp = Warp(ledger, self.clock, self.requests, self.sync.peers, warp) if warp else None
         self.trusted: TrustedChain | None = None
         self.awaits_checkpoint = False
-        """Whether the chain stands still, because a checkpoint may yet be given."""
+        """Whether the chain is paused, because a checkpoint may yet be given."""
         self._is_tracing = False
         self.history = History(ledger, self.requests, self.sync.peers)
         self.keys = Keyring() if keys is None else keys
         self.readiness = ReadinessExchange(ledger, self.keys, self.clock, self.requests)
         self._quiet_slots, self._quiet_until = quiet_slots, -1
         self.is_quiet = quiet_slots > 0
-        """Whether it only listens yet."""
+        """Whether it still signs nothing, and listens for another node with its keys."""
         self.finality = Finality(ledger, self.clock, self.keys, gossip_seconds, self.is_quiet)
         self._finality_requests = FinalityRequests(ledger, self.finality, self.requests)
         self.evidence = EvidenceBook(ledger)
@@ -111,7 +111,7 @@ class ChainNode:
         self._is_advance_due = False
         """Whether a commit or a new checkpoint has come since the last sync request."""
         if self.warp is None or self.warp.download is None:
-            self._todo.append(self._sweep)
+            self._todo.append(self._wipe_spare_state)
 
     def trust(self, checkpoint: bytes) -> None:
         """Accept only a chain that contains this block, by warp or by full sync. It replaces an earlier checkpoint."""
@@ -128,12 +128,12 @@ class ChainNode:
 
     @property
     def is_warping(self) -> bool:
-        """Whether the chain stands still until a state is downloaded."""
+        """Whether the chain is paused until a state is downloaded."""
         return self.warp is not None and self.warp.is_active
 
     @property
     def seeks_checkpoint(self) -> bool:
-        """Whether the chain stands still until a checkpoint and its ancestors are known."""
+        """Whether the chain is paused until a checkpoint and its ancestors are known."""
         return self.awaits_checkpoint or self._is_tracing
 
     @property
@@ -144,7 +144,7 @@ class ChainNode:
         return self.trusted.checkpoint if self.trusted is not None and self.trusted.number is None else None
 
     @property
-    def _stands_still(self) -> bool:
+    def _is_paused(self) -> bool:
         """Whether nothing is imported, signed or finalized."""
         return self.is_warping or self.seeks_checkpoint
 
@@ -175,7 +175,7 @@ class ChainNode:
 
     def wake_at(self, now: float) -> float:
         """Return when to call `on_time` next, if nothing happens before."""
-        moments = [
+        deadlines = [
             self.clock.start_of(self.clock.slot_at(now) + 1),
             self.requests.wake_at(),
             self.importer.wake_at(now),
@@ -183,7 +183,7 @@ class ChainNode:
             self.finality.wake_at(now),
             self.propagation.wake_at(),
         ]
-        return max(min(moments), now)
+        return max(min(deadlines), now)
 
     def work(self, now: float, out_of_time: Callable[[], bool] = lambda: False) -> list[NodeEffect]:
         """Do a little pending work: follow-ups first, then authoring, then an import."""
@@ -208,13 +208,13 @@ class ChainNode:
                 self._is_advance_due = False
             for effect in self._todo.popleft()(now):
                 is_committed = is_committed or isinstance(effect, Commit)
-                if self._absorb(effect):
+                if self._schedule_follow_ups(effect):
                     effects.append(effect)
         self._is_advance_due = is_committed
         effects.sort(key=lambda effect: not isinstance(effect, Commit))
         return effects
 
-    def _absorb(self, effect: NodeEffect) -> bool:
+    def _schedule_follow_ups(self, effect: NodeEffect) -> bool:
         """Schedule an effect's internal follow-ups, and return whether the caller gets the effect too."""
         match effect:
             case NewBest():
@@ -263,7 +263,7 @@ class ChainNode:
         if self.warp is not None and self.warp.is_active:
             requested = self.warp.advance(now)
             if not self.is_warping:  # the gap is too small to warp, or the warp was abandoned
-                self._todo.append(self._sweep)
+                self._todo.append(self._wipe_spare_state)
                 if self.warp.checkpoint is not None:
                     self.trust(self.warp.checkpoint)
             return [*requested]
@@ -289,23 +289,23 @@ class ChainNode:
         """Advance the warp sync. When it ends, all components restart from its block."""
         assert self.warp is not None
         effects = self.warp.work()
-        self._statuses.ask_all(now)  # for the present state, who has it matters
+        self._statuses.ask_all(now)  # to learn which peers have the current state
         self._todo.append(self._ask_statuses)
         if not self.warp.is_active:
-            self._todo += [self._start_again, self._sweep]
+            self._todo += [self._restart_after_warp, self._wipe_spare_state]
         return [*effects]
 
-    def _start_again(self, now: float) -> list[NodeEffect]:
+    def _restart_after_warp(self, now: float) -> list[NodeEffect]:
         self.history.on_jump()
         return [*self.finality.restart(now)]
 
-    def _sweep(self, now: float) -> list[NodeEffect]:
-        """Delete a little of the state that is not in use."""
+    def _wipe_spare_state(self, now: float) -> list[NodeEffect]:
+        """Delete one batch of the spare state generation."""
         batch: Batch = {}
-        if self.is_warping or not self.ledger.store.spare_columns.stage_wipe(batch, SWEPT_AT_ONCE):
+        if self.is_warping or not self.ledger.store.spare_columns.stage_wipe(batch, WIPE_BATCH_SIZE):
             return []
         batch[DOWNLOAD] = None
-        self._todo.append(self._sweep)
+        self._todo.append(self._wipe_spare_state)
         return [Commit(batch)]
 
     # --- peers
@@ -329,7 +329,7 @@ class ChainNode:
         return self._run(now, lambda later: self._on_gossip(topic, data, peer, message, later))
 
     def _on_gossip(self, topic: str, data: bytes, peer: str, message: bytes, now: float) -> list[NodeEffect]:
-        if self._stands_still:
+        if self._is_paused:
             return [Judge(message, "ignore")]  # nothing can be judged without the state
         try:
             if topic == BLOCKS:
@@ -342,14 +342,14 @@ class ChainNode:
                 return [Judge(message, verdict), *self.importer.observe(header), *self.author.observe(header)]
             if topic == EXTRINSICS:
                 items = decode_message(Extrinsics, data).items
-                if self.importer.is_swamped(now):
+                if self.importer.is_overloaded(now):
                     return [Judge(message, "ignore")]  # blocks first; what waits in a peer's pool comes again
                 return [Judge(message, take_extrinsics(self.ledger, self.pool, items, now))]
             if topic == VOTES:
                 relay, effects = self.finality.on_gossip(decode_message(Votes, data), now)
                 is_outdated = Outdated() in effects and peer in self._statuses.peers
-                asked = self._finality_requests.follow_later_set(peer, now) if is_outdated else []
-                return [Judge(message, _VERDICTS[relay]), *effects, *asked]
+                requests = self._finality_requests.follow_later_set(peer, now) if is_outdated else []
+                return [Judge(message, _VERDICTS[relay]), *effects, *requests]
         except MalformedMessage:
             return [Judge(message, "reject")]
         return [Judge(message, "ignore")]
@@ -372,11 +372,11 @@ class ChainNode:
         """Handle the response to an `Ask`, or None if it failed."""
         return self._run(now, lambda later: self.requests.on_response(ticket, data, later))
 
-    # --- the world
+    # --- timers and local requests
 
     def on_time(self, now: float) -> list[NodeEffect]:
         """Run the timers: deadlines, early blocks, votes, and this node's own slot."""
-        if self._stands_still:
+        if self._is_paused:
             return self._run(now, self.requests.on_time, self._ask_statuses)
         steps: list[Step] = [
             self.requests.on_time,
@@ -388,12 +388,12 @@ class ChainNode:
             lambda later: [*self.propagation.on_time(later, () if self.is_behind else self._statuses.peers)],
         ]
         if self.is_quiet:
-            steps.append(self._listen)
+            steps.append(self._end_quiet_period)
         elif not self.is_behind:
-            self.author.on_time(now, self.importer.is_swamped(now))
+            self.author.on_time(now, self.importer.is_overloaded(now))
         return self._run(now, *steps)
 
-    def _listen(self, now: float) -> list[NodeEffect]:
+    def _end_quiet_period(self, now: float) -> list[NodeEffect]:
         """Start signing once no other node has used these keys for long enough. Old messages prove nothing."""
         slot = self.clock.slot_at(now)
         is_cut_off = not self._statuses.peers and len(self.finality.voter.voters) > 1
@@ -435,5 +435,5 @@ class ChainNode:
         return [*self.finality.on_best_block(now)]
 
     def _finalize(self, hash_: bytes, justification: bytes) -> list[NodeEffect]:
-        is_news = self.ledger.is_live(hash_) and hash_ != self.ledger.finalized
-        return [*self.ledger.finalize(hash_, justification)] if is_news and not self.seeks_checkpoint else []
+        is_new = self.ledger.is_live(hash_) and hash_ != self.ledger.finalized
+        return [*self.ledger.finalize(hash_, justification)] if is_new and not self.seeks_checkpoint else []

@@ -13,7 +13,7 @@ first while they take more than half of it. So filling the pool takes extrinsics
 
 A worker needs no money for its duties, but a move that loses a race is no duty. If it cannot pay for that one, the
 nonce stays unused. So an unpayable extrinsic is dropped with its sender's later moves, and is not banned: the sender
-learns the reason when it submits it again, and signs the others anew.
+learns the reason when it submits it again, and signs the others again.
 
 A signature is verified once, when an extrinsic enters; the author of a block then reuses that result.
 """
@@ -159,7 +159,7 @@ class Pool:
         hash_ = extrinsic_hash(raw)
         self._refuse_known(hash_, now)
         try:
-            self._take_in(raw, hash_, number)
+            self._import(raw, hash_, number)
         except InvalidExtrinsic as error:
             if error.code not in UNPAYABLE:
                 self.ban(hash_, now)
@@ -179,7 +179,7 @@ class Pool:
         """Return what `note_local` remembered of an extrinsic; None if it came from a peer, or long ago."""
         return self._local.get(hash_)
 
-    def _take_in(self, raw: bytes, hash_: bytes, number: int) -> None:
+    def _import(self, raw: bytes, hash_: bytes, number: int) -> None:
         validity = self._validate(raw)
         extrinsic = decode_extrinsic(raw)
         if not isinstance(extrinsic, Extrinsic):
@@ -342,11 +342,11 @@ class Pool:
         """Yield the ready extrinsics, best first, each after everything that it depends on."""
         unlocked = [entry for entry in self._entries.values() if not entry.missing]
         waiting: dict[bytes, list[PoolEntry]] = {}
-        needs: dict[bytes, int] = {}
+        unmet_tags: dict[bytes, int] = {}
         heap: list[tuple[Rank, PoolEntry]] = []
         for entry in unlocked:
             in_pool = [tag for tag in entry.validity.requires if tag in self._providers]
-            needs[entry.hash] = len(in_pool)
+            unmet_tags[entry.hash] = len(in_pool)
             for tag in in_pool:
                 waiting.setdefault(tag, []).append(entry)
             if not in_pool:
@@ -357,8 +357,8 @@ class Pool:
             yield entry
             for tag in entry.validity.provides:
                 for follower in waiting.get(tag, ()):
-                    needs[follower.hash] -= 1
-                    if needs[follower.hash] == 0:
+                    unmet_tags[follower.hash] -= 1
+                    if unmet_tags[follower.hash] == 0:
                         heapq.heappush(heap, (follower.rank(), follower))
 
     @property
@@ -477,6 +477,6 @@ class Pool:
             if hash_ in self._entries:
                 continue
             try:
-                self._take_in(raw, hash_, number)
+                self._import(raw, hash_, number)
             except (PoolError, InvalidExtrinsic):
                 continue

@@ -49,7 +49,7 @@ logger = logging.getLogger("solvent.node")
 
 SLICE_SECONDS = 0.004
 """How long block execution may keep the thread before others get their turn."""
-SWAMPED_SLICE_SECONDS = 0.02
+OVERLOAD_SLICE_SECONDS = 0.02
 """The time slice while blocks arrive faster than they are executed: other work can then wait a little longer."""
 
 

@@ -30,7 +30,7 @@ from solvent.chain.storage.state_window import remember_window, restore_window
 from solvent.chain.sync.block_sync import SyncState
 from solvent.chain.sync.trusted_checkpoint import CheckpointConflict, CheckpointUnchecked
 from solvent.chain.sync.warp import CheckpointNeeded, WarpOptions, WarpRefused, choose_warp, has_begun_sync, has_passed
-from solvent.node.base import SLICE_SECONDS, SWAMPED_SLICE_SECONDS, BaseNode, log_defect, slice_is_over
+from solvent.node.base import OVERLOAD_SLICE_SECONDS, SLICE_SECONDS, BaseNode, log_defect, slice_is_over
 from solvent.node.blobs.exchange import BlobExchange
 from solvent.node.blobs.sentries import BlobRelay, Sentries
 from solvent.node.blobs.validator import ValidatorHolder
@@ -406,7 +406,7 @@ class NetworkNode(BaseNode):
                 self._warn_of_pruned_peers()
                 self._warn_of_checkpoint(now)
             if self.chain.has_work:
-                seconds = SWAMPED_SLICE_SECONDS if self.chain.importer.is_swamped(now) else SLICE_SECONDS
+                seconds = OVERLOAD_SLICE_SECONDS if self.chain.importer.is_overloaded(now) else SLICE_SECONDS
                 self._dispatch(self.chain.work(self._now(), slice_is_over(seconds)))
                 await trio.lowlevel.checkpoint()
             else:

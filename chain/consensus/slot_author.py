@@ -63,15 +63,15 @@ class SlotAuthor:
             return None
         return self._clock.start_of(self._authored + 1)
 
-    def on_time(self, now: float, is_swamped: bool = False) -> None:
-        """Start authoring if the current slot is this node's. ``is_swamped`` says that the importer is overloaded."""
+    def on_time(self, now: float, is_overloaded: bool = False) -> None:
+        """Start authoring if the current slot is this node's. ``is_overloaded`` is the importer's state."""
         slot = self._clock.slot_at(now)
         if slot <= self._last_slot or self._in_progress is not None or not self._keys:
             return
         self._last_slot = slot
-        if is_swamped and self._held_since < 0:
+        if is_overloaded and self._held_since < 0:
             self._held_since = slot
-        if is_swamped and slot - self._held_since < MAX_PAUSE_SLOTS:
+        if is_overloaded and slot - self._held_since < MAX_PAUSE_SLOTS:
             return
         self._held_since = -1
         ahead = slot - slot_of_header(self._ledger.head_header())

@@ -42,7 +42,7 @@ def test_an_overloaded_node_defers_extrinsics_and_accepts_them_later() -> None:
     for second in range(2, 100):
         simulation.run_until(START + second)
         assert slow_node.chain is not None
-        moments += slow_node.chain.importer.is_swamped(simulation.now)
+        moments += slow_node.chain.importer.is_overloaded(simulation.now)
     assert moments > 20
     simulation.run_until(START + 300)
     included = [
