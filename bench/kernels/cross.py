@@ -98,7 +98,7 @@ LACKING = "NOT RUN: this CPU lacks it"
 
 
 @dataclass(frozen=True)
-class Outcome:
+class ReplayResult:
     """One line of the table."""
 
     build: Build
@@ -159,7 +159,7 @@ def execute(command: Sequence[str]) -> bytes:
     return done.stdout
 
 
-def replay(build: Build, driver: Path, suite: Suite, file: Path) -> list[Outcome]:
+def replay(build: Build, driver: Path, suite: Suite, file: Path) -> list[ReplayResult]:
     """Replay with every instruction set, on one thread and on three. Also return the sets that this CPU lacks."""
     start = (*_emulator(build), str(driver))
     digests = execute(start).decode().split()
@@ -169,9 +169,9 @@ def replay(build: Build, driver: Path, suite: Suite, file: Path) -> list[Outcome
             begun = time.monotonic()
             output = execute([*start, str(file), str(number), str(threads)])
             result = "equal" if output == suite.expected else f"DIFFERENT: {suite.locate(output)}"
-            outcomes.append(Outcome(build, name, threads, result, time.monotonic() - begun))
+            outcomes.append(ReplayResult(build, name, threads, result, time.monotonic() - begun))
     lacking = [name for name in build.sets if name not in digests]
-    return outcomes + [Outcome(build, name, 1, LACKING, 0.0) for name in lacking]
+    return outcomes + [ReplayResult(build, name, 1, LACKING, 0.0) for name in lacking]
 
 
 def run(quick: bool, progress: Progress) -> Report:
@@ -179,14 +179,14 @@ def run(quick: bool, progress: Progress) -> Report:
     if not KERNELS.exists():
         raise CrossError("the sources of the kernels are not installed: run this in a checkout")
     suite = record(quick, progress)
-    outcomes: list[Outcome] = []
+    outcomes: list[ReplayResult] = []
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder) / "suite"
         file.write_bytes(suite.file)
         for number, build in enumerate(QUICK if quick else BUILDS):
             lack = missing(build)
             if lack:
-                outcomes.append(Outcome(build, "", 0, lack, 0.0))
+                outcomes.append(ReplayResult(build, "", 0, lack, 0.0))
                 continue
             progress(f"{build.target}: {build.name}")
             driver = Path(folder) / f"driver{number}"
@@ -194,12 +194,12 @@ def run(quick: bool, progress: Progress) -> Report:
                 compile_driver(build, driver)
                 outcomes += replay(build, driver, suite, file)
             except (CrossError, subprocess.TimeoutExpired, OSError) as error:
-                outcomes.append(Outcome(build, "", 0, f"FAILED: {error}", 0.0))
+                outcomes.append(ReplayResult(build, "", 0, f"FAILED: {error}", 0.0))
             driver.unlink(missing_ok=True)
     return _report(suite, outcomes)
 
 
-def _report(suite: Suite, outcomes: list[Outcome]) -> Report:
+def _report(suite: Suite, outcomes: list[ReplayResult]) -> Report:
     lines = [
         {
             "target": outcome.build.target,

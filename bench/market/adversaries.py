@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from solvent.bench.market.adversary_cases import ADVERSARIES, CASES, COARSE, HONEST_NAMES, Case, Setting
-from solvent.bench.market.adversary_scenarios import Outcome, SharedSetup, play, prepare
+from solvent.bench.market.adversary_scenarios import ScenarioResult, SharedSetup, play, prepare
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
 from solvent.runtime.parameters import TOKEN
@@ -58,12 +58,12 @@ def honest_gains(setup: SharedSetup) -> dict[str, int]:
     return {role: max(setup.honest[name] for name in names) for role, names in HONEST_NAMES.items()}
 
 
-def expected(outcome: Outcome, honest: dict[str, int]) -> int:
+def expected(outcome: ScenarioResult, honest: dict[str, int]) -> int:
     """Return what the adversary and its accomplices would have earned honestly."""
     return sum(honest[role] for role in (outcome.case.role, *(role for role, _ in outcome.case.accomplices)))
 
 
-def build_row(outcome: Outcome, honest: dict[str, int]) -> tuple[str, ...]:
+def build_row(outcome: ScenarioResult, honest: dict[str, int]) -> tuple[str, ...]:
     """Return an outcome's table row."""
     return (
         outcome.case.title,
@@ -83,7 +83,7 @@ def list_sums(sums: Mapping[str, int]) -> str:
     return ", ".join(f"{name} {amount / TOKEN:.1f}" for name, amount in sums.items() if amount) or "nobody"
 
 
-def describe(outcome: Outcome, honest: dict[str, int]) -> dict[str, Any]:
+def describe(outcome: ScenarioResult, honest: dict[str, int]) -> dict[str, Any]:
     """Return an outcome as ``--json`` prints it."""
     return {
         "role": outcome.case.role,

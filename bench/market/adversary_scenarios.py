@@ -70,7 +70,7 @@ forced to the error that it meant to fake."""
 
 
 @dataclass(frozen=True)
-class Outcome:
+class ScenarioResult:
     """The result of an adversary's scenario. Amounts are units; ``gains`` are by account name, since the snapshot.
 
     ``blocks`` counts from the attack to the verdict, and ``accused`` from the attack to the first objection.
@@ -165,7 +165,7 @@ def prepare(folder: Path, setting: Setting = EXACT) -> SharedSetup:
     return SharedSetup(folder, bundle, market.take_snapshot(), honest)
 
 
-def play(setup: SharedSetup, case: Case) -> Outcome:
+def play(setup: SharedSetup, case: Case) -> ScenarioResult:
     """Play one adversary's scenario. If a draw spoils it, repeat it from the same snapshot."""
     for number in range(MAX_ATTEMPTS):
         outcome = play_once(setup, case, case.title + " again" * number)
@@ -174,7 +174,7 @@ def play(setup: SharedSetup, case: Case) -> Outcome:
     raise AssertionError(f"{case.title}: an unlikely draw spoiled the scenario {MAX_ATTEMPTS} times in a row")
 
 
-def play_once(setup: SharedSetup, case: Case, title: str) -> Outcome | None:
+def play_once(setup: SharedSetup, case: Case, title: str) -> ScenarioResult | None:
     """Play a scenario once. Return None if a forced error made a false alarm true, or paid the adversary a jackpot.
 
     Honest workers of the adversary's role join only after it has been drawn; the others join at once.
@@ -246,18 +246,18 @@ REWARDS = ("challenger", "whistleblower", "audit_repaid")
 """Roles of payments that come out of somebody's slash."""
 
 
-def judge(market: NetworkMarket, case: Case, task_id: bytes, gains: dict[str, int]) -> Outcome:
+def judge(market: NetworkMarket, case: Case, task_id: bytes, gains: dict[str, int]) -> ScenarioResult:
     """Read an adversary's outcome from the chain's events."""
     names = {account(worker_name): worker_name for worker_name in ACCOUNT_NAMES}
     task = tasks.require_task(market.state, task_id)
     finding = Finding(NOBODY, "within the tolerance") if case.escapes else find_verdict(market, case, names)
     slashes = sum_up((names[slash.account], slash.amount) for slash in task.slashes)
     rewards = sum_up((names[payment.account], payment.amount) for payment in task.payments if payment.role in REWARDS)
-    return Outcome(case, task.status, *finding, slashes=slashes, gains=gains, rewards=rewards)
+    return ScenarioResult(case, task.status, *finding, slashes=slashes, gains=gains, rewards=rewards)
 
 
 class Finding(NamedTuple):
-    """How an adversary was detected; see `Outcome`."""
+    """How an adversary was detected; see `ScenarioResult`."""
 
     caught_by: str
     reason: str

@@ -39,7 +39,7 @@ class Fault:
 
 
 @dataclass(frozen=True)
-class Outcome:
+class Recovery:
     """A fault's result: the ``seconds`` until finality advanced everywhere (None if it did not), the part of them until
     every node was ``answering`` (its startup time after a restart), and the safety violations (``lost``)."""
 
@@ -142,7 +142,7 @@ class Observer:
         return answering, None
 
 
-def measure_recovery(cluster: Cluster, observer: Observer, fault: Fault) -> Outcome:
+def measure_recovery(cluster: Cluster, observer: Observer, fault: Fault) -> Recovery:
     """Inject a fault, wait, repair it, and measure the recovery."""
     before = len(observer.contradictions)
     observer.poll()
@@ -155,7 +155,7 @@ def measure_recovery(cluster: Cluster, observer: Observer, fault: Fault) -> Outc
     observer.remember()
     heal(cluster, fault)
     answering, seconds = observer.until_advanced()
-    return Outcome(fault, answering, seconds, len(observer.contradictions) - before)
+    return Recovery(fault, answering, seconds, len(observer.contradictions) - before)
 
 
 def run(quick: bool = False, progress: Progress = silent, docker: bool = False) -> Report:
@@ -164,7 +164,7 @@ def run(quick: bool = False, progress: Progress = silent, docker: bool = False) 
     with _cluster(docker, progress, remarks) as cluster, ThreadPoolExecutor(len(NODES)) as pool:
         observer = Observer(cluster, pool)
         progress("waiting for the first blocks to be final")
-        outcomes = [Outcome(Fault("healthy", (), 0.0), *observer.until_advanced(), 0)]
+        outcomes = [Recovery(Fault("healthy", (), 0.0), *observer.until_advanced(), 0)]
         for fault in list_faults(quick, cluster.can_disconnect):
             progress(f"{fault.kind} {describe(fault.nodes)} for {fault.outage:.0f} s")
             outcomes.append(measure_recovery(cluster, observer, fault))
@@ -195,11 +195,11 @@ def describe(nodes: tuple[str, ...]) -> str:
     return "all nodes" if nodes == NODES else ", ".join(nodes)
 
 
-def _report(kind: str, outcomes: list[Outcome], remarks: tuple[str, ...]) -> Report:
+def _report(kind: str, outcomes: list[Recovery], remarks: tuple[str, ...]) -> Report:
     def cell(seconds: float | None) -> str:
         return f"> {TIMEOUT_SECONDS:.0f}" if seconds is None else f"{seconds:.1f}"
 
-    def row(outcome: Outcome) -> tuple[str, ...]:
+    def row(outcome: Recovery) -> tuple[str, ...]:
         where, outage = describe(outcome.fault.nodes), f"{outcome.fault.outage:.0f}"
         return (
             outcome.fault.kind,

@@ -28,7 +28,7 @@ SHOWN = 40
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class ModelCoverage:
     """What one model calls, and what of that is refused, with the reason; ``failed`` says why it was not traced."""
 
     model: PublicModel
@@ -104,7 +104,7 @@ def _load(libraries: set[str]) -> None:
     list_operators(torch.nn.Linear(2, 2), {"": torch.zeros(2, 2)})
 
 
-def examine(model: PublicModel) -> Outcome:
+def examine(model: PublicModel) -> ModelCoverage:
     """Trace one model in a process of its own."""
     process, connection = start_helper(_examine, model, method="fork")
     try:
@@ -114,7 +114,7 @@ def examine(model: PublicModel) -> Outcome:
     finally:
         process.kill()
         process.join()
-    return Outcome(model, failed=result) if isinstance(result, str) else Outcome(model, *result)
+    return ModelCoverage(model, failed=result) if isinstance(result, str) else ModelCoverage(model, *result)
 
 
 def _examine(answer: Connection, model: PublicModel) -> None:
@@ -128,7 +128,7 @@ def _examine(answer: Connection, model: PublicModel) -> None:
         answer.send(f"{type(error).__name__}: {error}".splitlines()[0])
 
 
-def _report(outcomes: Sequence[Outcome], missing: Sequence[str]) -> Report:
+def _report(outcomes: Sequence[ModelCoverage], missing: Sequence[str]) -> Report:
     traced = [outcome for outcome in outcomes if not outcome.failed]
     calls = Counter(name for outcome in traced for name in outcome.operators)
     refusals = Counter(name for outcome in traced for name, _ in outcome.refused)
@@ -166,5 +166,5 @@ def _report(outcomes: Sequence[Outcome], missing: Sequence[str]) -> Report:
     return Report("operators", figures, tables, tuple(remarks))
 
 
-def _share(outcomes: Sequence[Outcome]) -> tuple[int, int]:
+def _share(outcomes: Sequence[ModelCoverage]) -> tuple[int, int]:
     return sum(outcome.lowers for outcome in outcomes), len(outcomes)

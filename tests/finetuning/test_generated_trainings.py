@@ -19,7 +19,7 @@ from tests.finetuning.trainings import verdicts
 from tests.finetuning.trainings.local_network import Call, Result, train_with_solvent
 from tests.finetuning.trainings.recipes import Recipe
 from tests.finetuning.trainings.scripts import Script
-from tests.finetuning.trainings.verdicts import Outcome, Verdict, judge, minimise, train_in_library
+from tests.finetuning.trainings.verdicts import Finding, Verdict, judge, minimise, train_in_library
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
@@ -42,13 +42,13 @@ LATE_HINGE = Recipe(
     epochs=6,
 )
 TRAPS = {
-    "rewinding": (Recipe(randomness="fork_rng"), Outcome.REFUSED),
-    "step counts": (Recipe(seed=3, head="routed", optimizer="radam", rows="short_last"), Outcome.SAME),
-    "a term that starts at 0": (LATE_HINGE, Outcome.SAME),
-    "a term that is 0 at both ends": (Recipe.draw(2307), Outcome.SAME),
-    "padding that hides a second cause": (Recipe.draw(2551), Outcome.NOTED),
-    "the scheduler": (Recipe(schedule="exponential", interval="epoch", says_interval=False), Outcome.NOTED),
-    "a schedule that ends early": (Recipe.draw(1127), Outcome.REFUSED),
+    "rewinding": (Recipe(randomness="fork_rng"), Finding.REFUSED),
+    "step counts": (Recipe(seed=3, head="routed", optimizer="radam", rows="short_last"), Finding.SAME),
+    "a term that starts at 0": (LATE_HINGE, Finding.SAME),
+    "a term that is 0 at both ends": (Recipe.draw(2307), Finding.SAME),
+    "padding that hides a second cause": (Recipe.draw(2551), Finding.NOTED),
+    "the scheduler": (Recipe(schedule="exponential", interval="epoch", says_interval=False), Finding.NOTED),
+    "a schedule that ends early": (Recipe.draw(1127), Finding.REFUSED),
 }
 
 
@@ -120,17 +120,17 @@ def pretend(monkeypatch: pytest.MonkeyPatch, faulty: str, before: str = "", afte
 @pytest.mark.parametrize(
     ("faulty", "before", "after", "outcome"),
     [
-        ("head", SAME, "", Outcome.SAME),
-        ("lengths", SAME, "", Outcome.SILENT),
-        ("lengths", "Trains on the recorded batches, in order: 31% padding.", "", Outcome.SILENT),
-        ("lengths", PADDING_NOTE, "", Outcome.NOTED),
-        ("lengths", SAME, PADDING_NOTE, Outcome.WARNED),
-        ("lengths", f"{SAME} {PADDING_NOTE}", "", Outcome.FALSE_CLAIM),
-        ("rows", PADDING_NOTE, "", Outcome.WRONG_CAUSE),
+        ("head", SAME, "", Finding.SAME),
+        ("lengths", SAME, "", Finding.SILENT),
+        ("lengths", "Trains on the recorded batches, in order: 31% padding.", "", Finding.SILENT),
+        ("lengths", PADDING_NOTE, "", Finding.NOTED),
+        ("lengths", SAME, PADDING_NOTE, Finding.WARNED),
+        ("lengths", f"{SAME} {PADDING_NOTE}", "", Finding.FALSE_CLAIM),
+        ("rows", PADDING_NOTE, "", Finding.WRONG_CAUSE),
     ],
 )
 def test_only_the_true_cause_excuses_a_difference(
-    faulty: str, before: str, after: str, outcome: Outcome, monkeypatch: pytest.MonkeyPatch
+    faulty: str, before: str, after: str, outcome: Finding, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pretend(monkeypatch, faulty, before, after)
     assert judge(Recipe(rows="short_last", lengths="ragged")).outcome is outcome
@@ -140,7 +140,7 @@ def test_refusing_everything_fails() -> None:
     recipes = [Recipe.draw(seed) for seed in range(300)]
     assert sum(not recipe.has_trap for recipe in recipes) > len(recipes) / 4
     with mock.patch.object(stages, "run_stages", side_effect=InvalidRequest("no")):
-        assert judge(Recipe()).outcome is Outcome.FALSE_REFUSAL
+        assert judge(Recipe()).outcome is Finding.FALSE_REFUSAL
 
 
 def test_a_failure_is_reduced_to_the_ingredient_that_causes_it(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -151,7 +151,7 @@ def test_a_failure_is_reduced_to_the_ingredient_that_causes_it(monkeypatch: pyte
 
 
 def test_a_run_continues_its_log_and_tallies_all_of_it(monkeypatch: pytest.MonkeyPatch, capsys: Any) -> None:
-    judging = mock.Mock(side_effect=[Verdict(Outcome.SILENT, "off"), Verdict(Outcome.SAME), Verdict(Outcome.SAME)])
+    judging = mock.Mock(side_effect=[Verdict(Finding.SILENT, "off"), Verdict(Finding.SAME), Verdict(Finding.SAME)])
     monkeypatch.setattr(command, "judge", judging)
     assert command.main(["0", "2", "--log", "log.tsv"]) == 1
     assert command.main(["0", "3", "--log", "log.tsv"]) == 1
@@ -165,6 +165,6 @@ def test_a_run_continues_its_log_and_tallies_all_of_it(monkeypatch: pytest.Monke
 @pytest.mark.thorough
 def test_rounding_behind_a_head_of_zeros_is_refused_by_name() -> None:
     verdict = judge(Recipe.draw(3015))
-    assert verdict.outcome is Outcome.REFUSED
+    assert verdict.outcome is Finding.REFUSED
     assert "heads.0.bias" in verdict.evidence
     assert "starts as zeros" in verdict.evidence

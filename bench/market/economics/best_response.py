@@ -220,7 +220,7 @@ def drawn_share(identities: int, draws: int = 2000, others: int = 11) -> tuple[f
 
 
 @dataclass(frozen=True)
-class Outcome:
+class MarketAverages:
     """A simulation's averages over its second half. Shares are fractions of 1, and amounts are in audit fees."""
 
     job: TaskKind

@@ -12,7 +12,7 @@ from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets.proofs.rewards import compute_winner_share, jackpot_share
 
 if TYPE_CHECKING:
-    from solvent.bench.market.economics.best_response import Outcome
+    from solvent.bench.market.economics.best_response import MarketAverages
 
 LABELS = {
     "audit_fee": "audit fee / training fee",
@@ -29,7 +29,7 @@ SHARES = (1_900_000_000, 2_500_000_000)
 IDENTITIES = (1, 2, 3, 4)
 
 
-def compare(outcome: Outcome) -> dict[str, float]:
+def compare(outcome: MarketAverages) -> dict[str, float]:
     """Return the metrics of one verification mode."""
     job = outcome.job
     return {

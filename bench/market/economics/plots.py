@@ -11,13 +11,13 @@ from solvent.bench.plot_style import BLUE, GREEN, GREY, ORANGE, RED, open_figure
 from solvent.runtime.market_parameters import parts_of
 
 if TYPE_CHECKING:
-    from solvent.bench.market.economics.best_response import Outcome
+    from solvent.bench.market.economics.best_response import MarketAverages
 
 WINDOW = 100
 """Rounds averaged into one point of a curve."""
 
 
-def draw(outcome: Outcome, swept: list[dict[str, Any]], path: Path) -> None:
+def draw(outcome: MarketAverages, swept: list[dict[str, Any]], path: Path) -> None:
     """Save the four plots to ``path``."""
     with style():
         figure, panels = open_figure(2, 2, 10.5, 7.2)
@@ -28,7 +28,7 @@ def draw(outcome: Outcome, swept: list[dict[str, Any]], path: Path) -> None:
         save_figure(figure, path)
 
 
-def _draw_behaviour(panel: Any, outcome: Outcome) -> None:
+def _draw_behaviour(panel: Any, outcome: MarketAverages) -> None:
     spans = [outcome.rounds[first : first + WINDOW] for first in range(0, len(outcome.rounds), WINDOW)]
     task_numbers = [WINDOW * number for number in range(len(spans))]
     lines = (
@@ -43,7 +43,7 @@ def _draw_behaviour(panel: Any, outcome: Outcome) -> None:
     panel.grid(axis="y")
 
 
-def _draw_pot(panel: Any, outcome: Outcome) -> None:
+def _draw_pot(panel: Any, outcome: MarketAverages) -> None:
     full = pot_needed(outcome.job)
     panel.plot([100 * task.pot / full for task in outcome.rounds], color=GREEN)
     panel.axhline(100, color=GREY, linestyle="--", linewidth=1)
@@ -51,7 +51,7 @@ def _draw_pot(panel: Any, outcome: Outcome) -> None:
     panel.grid(axis="y")
 
 
-def _draw_cheating(panel: Any, outcome: Outcome) -> None:
+def _draw_cheating(panel: Any, outcome: MarketAverages) -> None:
     careless = Beliefs(0.2, [1.0], [1.0])
     for segments, colour in ((10, GREY), (100, BLUE), (1000, ORANGE)):
         job = TaskKind(outcome.job.market, segments)

@@ -13,7 +13,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
-from solvent.bench.market.economics.best_response import Market, Outcome, drawn_share
+from solvent.bench.market.economics.best_response import Market, MarketAverages, drawn_share
 from solvent.bench.market.economics.incentives import (
     Beliefs,
     TaskKind,
@@ -46,7 +46,7 @@ MARKET = with_margin(LIVE_MARKET)
 """The parameters of a live network: the preset, with the jackpot as runtime version 4 adjusts it."""
 
 
-def settle(job: TaskKind, seed: int, rounds: int) -> Outcome:
+def settle(job: TaskKind, seed: int, rounds: int) -> MarketAverages:
     """Simulate ``rounds`` tasks from an empty pot, and return the averages of the second half."""
     market = Market.open(job, seed)
     warm_up = [market.play(number) for number in range(rounds // 2)]
@@ -59,7 +59,7 @@ def settle(job: TaskKind, seed: int, rounds: int) -> Outcome:
     audits = sum(verifier.jobs for verifier in market.verifiers)
     pots = [task.pot for task in measured]
     tenth = max(1, len(measured) // 10)
-    return Outcome(
+    return MarketAverages(
         job=job,
         beliefs=market.beliefs(),
         rounds=warm_up + measured,
@@ -79,7 +79,7 @@ def best_cheat(job: TaskKind, beliefs: Beliefs, gain: float) -> tuple[int, float
     return bad, cheating_gain(job, bad, beliefs, gain) / job.fee
 
 
-def judge(outcome: Outcome) -> dict[str, tuple[bool, float]]:
+def judge(outcome: MarketAverages) -> dict[str, tuple[bool, float]]:
     """Return whether each incentive property holds, with the value that decides it."""
     job = outcome.job
     market = job.market
@@ -174,7 +174,7 @@ def _remarks(bad: int, loss: float) -> tuple[str, ...]:
 
 
 def _tables(
-    outcome: Outcome,
+    outcome: MarketAverages,
     judged: dict[str, tuple[bool, float]],
     split: list[dict[str, float]],
     swept: list[dict[str, Any]],

@@ -12,10 +12,10 @@ from random import Random
 from statistics import fmean, stdev
 
 from solvent.bench.market.profit.draws import Draw, evidence
-from solvent.bench.market.profit.findings import BY_CHANCE, RICHER, SLACK, Fault, Outcome
+from solvent.bench.market.profit.findings import BY_CHANCE, RICHER, SLACK, Fault, GameResult
 from solvent.bench.market.profit.strategies import Strategy
 
-Play = Callable[[Strategy], Outcome]
+Play = Callable[[Strategy], GameResult]
 
 SUSPICIOUS = 3.0
 """The evidence of unfair draws at which a test begins."""
@@ -38,7 +38,7 @@ STANDARD_ERRORS = 4.0
 """Standard errors by which the mean gain must exceed the slack."""
 
 
-def suspect(outcome: Outcome) -> Iterator[Fault]:
+def suspect(outcome: GameResult) -> Iterator[Fault]:
     """Yield the faults of a game, and what may be one. Until it is measured, members collect all of a jackpot."""
     yield from outcome.faults
     if outcome.gain + outcome.jackpots > SLACK:
@@ -60,11 +60,11 @@ def confirm(play: Play, strategy: Strategy, suspicion: Fault) -> Fault | None:
     return _confirm_draws(games, suspicion)
 
 
-def _list_draws(outcome: Outcome, suspicion: Fault) -> list[Draw]:
+def _list_draws(outcome: GameResult, suspicion: Fault) -> list[Draw]:
     return [draw for draw in outcome.draws if (draw.kind, draw.who) == (suspicion.kind, suspicion.who)]
 
 
-def _confirm_draws(games: Iterator[Outcome], suspicion: Fault) -> Fault | None:
+def _confirm_draws(games: Iterator[GameResult], suspicion: Fault) -> Fault | None:
     draws: list[Draw] = []
     for played, outcome in enumerate(games, 1):
         draws += _list_draws(outcome, suspicion)
@@ -77,8 +77,8 @@ def _confirm_draws(games: Iterator[Outcome], suspicion: Fault) -> Fault | None:
     return None
 
 
-def _confirm_gain(games: Iterator[Outcome], suspicion: Fault) -> Fault | None:
-    outcomes: list[Outcome] = []
+def _confirm_gain(games: Iterator[GameResult], suspicion: Fault) -> Fault | None:
+    outcomes: list[GameResult] = []
     for played, outcome in enumerate(games, 1):
         outcomes.append(outcome)
         offered = sum(game.offered for game in outcomes)
@@ -97,6 +97,6 @@ def _confirm_gain(games: Iterator[Outcome], suspicion: Fault) -> Fault | None:
     return None
 
 
-def _list_gains(outcomes: Sequence[Outcome], taken: float) -> list[float]:
+def _list_gains(outcomes: Sequence[GameResult], taken: float) -> list[float]:
     """Return each game's gain, with the part of the expected jackpots that members take."""
     return [game.gain + taken * game.jackpots for game in outcomes]

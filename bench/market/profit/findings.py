@@ -65,7 +65,7 @@ class Fault(NamedTuple):
     detail: str = ""
 
 
-class Outcome(NamedTuple):
+class GameResult(NamedTuple):
     """The result of a game.
 
     ``faults`` need no statistics. ``gain`` is what the coalition has beyond the pay for its work, without jackpots, and

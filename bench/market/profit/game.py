@@ -15,7 +15,7 @@ from solvent.bench.market.harness.tasks import Order
 from solvent.bench.market.profit.accidents import Accidents
 from solvent.bench.market.profit.block_checks import CHECKED_SINCE
 from solvent.bench.market.profit.coalition import NOISE, Coalition, name_of
-from solvent.bench.market.profit.findings import CRASH, DEFECT, ENDLESS, Fault, Outcome
+from solvent.bench.market.profit.findings import CRASH, DEFECT, ENDLESS, Fault, GameResult
 from solvent.bench.market.profit.forgeries import Forger
 from solvent.bench.market.profit.judge import Judge
 from solvent.bench.market.profit.model_demands import NEEDLESS, demand_models
@@ -42,11 +42,11 @@ STATES_PER_DEMAND = 8
 """Checkpoints that take as long to handle as a demanded one, which every holder fetches."""
 
 
-def describe_crash(error: Exception) -> Outcome:
+def describe_crash(error: Exception) -> GameResult:
     """Return the outcome of a game that an error has ended."""
     frame = extract_tb(error.__traceback__)[-1]
     detail = f"{Path(frame.filename).name}, line {frame.lineno}: {error}"
-    return Outcome((Fault(CRASH, type(error).__name__, detail=detail),))
+    return GameResult((Fault(CRASH, type(error).__name__, detail=detail),))
 
 
 class Game:
@@ -94,7 +94,7 @@ class Game:
         tensors = self._states * (self.setting.tensors + TENSORS_PER_BLOCK)
         return self._blocks_and_calls + self.coalition.effort + tensors // TENSORS_PER_BLOCK
 
-    def play(self) -> Outcome:
+    def play(self) -> GameResult:
         """Play the game to its end. An error that no player handles is a fault, and does not end the search."""
         with self.market:
             try:
@@ -103,7 +103,7 @@ class Game:
                 self.log(format_exc())
                 return describe_crash(error)
 
-    def _play(self) -> Outcome:
+    def _play(self) -> GameResult:
         self._observe(self.world.setup)
         for _ in range(STAGGER):
             self._block(wait=False)

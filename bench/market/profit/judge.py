@@ -23,7 +23,7 @@ from solvent.bench.market.profit.findings import (
     SLACK,
     UNPAID,
     Fault,
-    Outcome,
+    GameResult,
 )
 from solvent.bench.market.profit.leaks import LeakCheck
 from solvent.bench.market.profit.promises import PromiseCheck
@@ -260,7 +260,7 @@ class Judge:
 
     # --- the end
 
-    def conclude(self) -> Outcome:
+    def conclude(self) -> GameResult:
         """Return the outcome of a game that is over."""
         change = {name: units - self._before[name] for name, units in self._wealth().items()}
         sums = self._sums
@@ -274,11 +274,11 @@ class Judge:
         source = max(losses, key=losses.__getitem__)
         faults = (*self.faults, *self._promises.faults, *self._harms(change))
         if self._leaks:  # workers that decline for lack of room change the odds
-            return Outcome((*self.faults, *self._harms(change), *self._leaks.list_faults()))
+            return GameResult((*self.faults, *self._harms(change), *self._leaks.list_faults()))
         if self.coalition.is_mixed:  # the tests of gains and odds assume a known stake, and known cheats
-            return Outcome((*self.faults, *self._harms(change)))
+            return GameResult((*self.faults, *self._harms(change)))
         jackpots = (sums["jackpots"], sums["offered"], sums["collected"])
-        return Outcome(faults, gain, source, *jackpots, (*self._draws, *self._promises.draws))
+        return GameResult(faults, gain, source, *jackpots, (*self._draws, *self._promises.draws))
 
     def _unearned(self) -> Iterator[int]:
         """Yield what the honest submitter paid members beyond their work."""

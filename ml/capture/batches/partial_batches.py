@@ -15,7 +15,7 @@ import numpy as np
 from solvent.ml.capture.batches.arrangement import FILLING, Fields, Step, Trial, count_rows, take_rows
 from solvent.ml.capture.batches.packing import MASK
 from solvent.ml.capture.batches.padding import is_labels
-from solvent.ml.capture.batches.probe import Outcome, Probe, add_outcomes, agree
+from solvent.ml.capture.batches.probe import Probe, StepSample, add_outcomes, agree
 from solvent.ml.capture.batches.short_batches import LARGE_MODEL
 from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.user_step.objective import IGNORED
@@ -73,7 +73,7 @@ def choose_filling(short: Fields, full: Fields, probe: Probe, may_weigh: bool) -
     rows = count_rows(short)
     size = count_rows(full)
     is_large = probe.parameter_count >= LARGE_MODEL
-    expected_by_blocks: dict[int, Outcome] = {}
+    expected_by_blocks: dict[int, StepSample] = {}
     for filling in _list_fillings(short, size):
         if not may_weigh and [weight for weight, _ in filling.apply(short, size)] != [1]:
             continue

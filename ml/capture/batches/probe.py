@@ -38,7 +38,7 @@ from solvent.ml.samples.recording import Recording, seeded
 
 BatchLoss = Callable[[nn.Module, dict[str, Any]], Tensor]
 """The loss of a model and a batch."""
-Outcome = np.ndarray | None
+StepSample = np.ndarray | None
 """A loss followed by a sample of its gradients; None if the batch is rejected, or these are not finite.
 
 An outcome of several points has a row for each, the present weights first. A later row that is not finite is all NaN.
@@ -105,7 +105,7 @@ class Probe:
         """Return a probe that measures only at the model's own weights."""
         return replace(self, generic_weights=())
 
-    def measure(self, fields: Fields) -> Outcome:
+    def measure(self, fields: Fields) -> StepSample:
         """Run a batch forward and backward at each point, with every random number the same."""
         if not self.has_weights:
             return np.zeros(1)
@@ -125,7 +125,7 @@ class Probe:
         unknown = np.full_like(present, np.nan)
         return np.stack([unknown if row is None else row for row in (present, low, high, mirrored)])
 
-    def measure_with_buffers(self, fields: Fields) -> tuple[Outcome, dict[str, Tensor]]:
+    def measure_with_buffers(self, fields: Fields) -> tuple[StepSample, dict[str, Tensor]]:
         """Return the result of `measure`, and the buffers that it has changed."""
         written: dict[str, Tensor] = {}
         outcome = replace(self, written_buffers=written).measure(fields)
@@ -133,8 +133,8 @@ class Probe:
         return outcome, written
 
     def without_noisy_points(
-        self, batches: Iterable[tuple[float, Fields]], wanted: Outcome, actual: Outcome
-    ) -> Outcome:
+        self, batches: Iterable[tuple[float, Fields]], wanted: StepSample, actual: StepSample
+    ) -> StepSample:
         """Return the ``wanted`` outcome of weighted ``batches``, unknown where rounding explains the ``actual`` one.
 
         That concerns only generic weights. They can make a deep or recurrent model chaotic, so that one rounding
@@ -162,7 +162,7 @@ class Probe:
             nudged.append(noise.mul_(ROUNDING * ROUNDINGS).add_(1).mul_(values))
         return replace(self, generic_weights=nudged)
 
-    def _run_mirrored(self, fields: Fields) -> Outcome:
+    def _run_mirrored(self, fields: Fields) -> StepSample:
         """Inverted comparisons fail checks such as ``assert (x >= 0).all()``. Then only the clips are mirrored."""
         with assigning(Distribution, _validate_args=False):
             outcome = self._run(fields, _ExtremeRandomFloats(LOW_DRAW), MirroredThresholds(CLIPS | COMPARISONS))
@@ -172,7 +172,7 @@ class Probe:
 
     def _run(
         self, fields: Fields, draws: ConstantRandomFloats, thresholds: MirroredThresholds | None = None
-    ) -> Outcome:
+    ) -> StepSample:
         trained = self.trained
         try:
             with nullcontext() if Quirk.PROBES_SHARE_STATE.applies else _repeatable(self.model, self.written_buffers):
@@ -225,7 +225,7 @@ def _repeatable(model: nn.Module, written: dict[str, Tensor]) -> Iterator[None]:
                     buffer.copy_(values)
 
 
-def sample_outcome(loss: Tensor, trained: Sequence[Tensor], gradients: Sequence[Tensor | None]) -> Outcome:
+def sample_outcome(loss: Tensor, trained: Sequence[Tensor], gradients: Sequence[Tensor | None]) -> StepSample:
     """Return the outcome of a loss with these gradients of the ``trained`` parameters."""
     samples = [_sample(loss)]
     for parameter, gradient in zip(trained, gradients, strict=True):
@@ -240,7 +240,7 @@ def _sample(tensor: Tensor) -> Tensor:
     return flat[::stride]
 
 
-def add_outcomes(weighted: Iterable[tuple[float, Outcome]]) -> Outcome:
+def add_outcomes(weighted: Iterable[tuple[float, StepSample]]) -> StepSample:
     """Return the weighted sum of outcomes."""
     total = np.zeros(1)
     for weight, outcome in weighted:
@@ -250,7 +250,7 @@ def add_outcomes(weighted: Iterable[tuple[float, Outcome]]) -> Outcome:
     return total
 
 
-def agree(wanted: Outcome, weighted: Iterable[tuple[float, Outcome]]) -> bool:
+def agree(wanted: StepSample, weighted: Iterable[tuple[float, StepSample]]) -> bool:
     """Return whether a weighted sum of outcomes is the ``wanted`` one, up to rounding."""
     total = add_outcomes(weighted)
     if wanted is None or total is None:
@@ -264,7 +264,7 @@ def agree(wanted: Outcome, weighted: Iterable[tuple[float, Outcome]]) -> bool:
     return True
 
 
-def measure_gap(wanted: Outcome, actual: Outcome, tolerance: float = GRADIENT_TOLERANCE) -> float:
+def measure_gap(wanted: StepSample, actual: StepSample, tolerance: float = GRADIENT_TOLERANCE) -> float:
     """Return the relative distance of the gradients at the first point where it exceeds the tolerance; else 0."""
     if wanted is None or actual is None:
         return 0.0

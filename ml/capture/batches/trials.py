@@ -13,7 +13,7 @@ import numpy as np
 
 from solvent.ml.capture.batches.arrangement import PACKING, Change, Fields, Step, Trial, count_elements, count_rows
 from solvent.ml.capture.batches.packing import MASK, TOKENS, without_cache
-from solvent.ml.capture.batches.probe import MIRRORED, Outcome, Probe, add_outcomes, agree, measure_gap
+from solvent.ml.capture.batches.probe import MIRRORED, Probe, StepSample, add_outcomes, agree, measure_gap
 from solvent.ml.capture.batches.short_batches import LARGE_MODEL
 from solvent.ml.samples.recording import Recording
 
@@ -121,16 +121,16 @@ def run_trial(probe: Probe, trial: Trial) -> Finding:
     return Finding(agree(wanted, [(1.0, stored)]), measure_gap(_drop_mirrored(wanted), _drop_mirrored(stored)))
 
 
-def _drop_mirrored(outcome: Outcome) -> Outcome:
+def _drop_mirrored(outcome: StepSample) -> StepSample:
     return None if outcome is None else np.atleast_2d(outcome)[:MIRRORED]
 
 
-def measure_side(probe: Probe, batches: Iterable[tuple[float, Fields]]) -> Outcome:
+def measure_side(probe: Probe, batches: Iterable[tuple[float, Fields]]) -> StepSample:
     """Return the outcome of an update with these weighted batches."""
     return add_outcomes((weight, probe.measure(fields)) for weight, fields in batches)
 
 
-def measure_stored(probe: Probe, trial: Trial) -> Outcome:
+def measure_stored(probe: Probe, trial: Trial) -> StepSample:
     """Return the outcome of a trial's stored side, with the loss that the task computes."""
     if PACKING in trial.changes:
         probe = replace(probe, loss=without_cache(probe.loss))

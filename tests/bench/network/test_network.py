@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from solvent.bench.network import cluster_docker, recovery, referendum, throughput, upgrade
 from solvent.bench.network.cluster import NODES, VALIDATORS, ChainView, ClusterError
-from solvent.bench.network.recovery import Fault, Observer, Outcome
+from solvent.bench.network.recovery import Fault, Observer, Recovery
 from solvent.bench.network.throughput import (
     SLOT_SECONDS,
     FinalizedTransfers,
@@ -133,7 +133,7 @@ def test_without_a_network_of_its_own_no_node_is_disconnected() -> None:
 
 
 def test_a_missing_recovery_has_no_measurement() -> None:
-    outcomes = [Outcome(Fault("kill", ("rpc",), 5.0), 1.0, 2.0, 0), Outcome(Fault("kill", NODES, 5.0), 1.5, None, 1)]
+    outcomes = [Recovery(Fault("kill", ("rpc",), 5.0), 1.0, 2.0, 0), Recovery(Fault("kill", NODES, 5.0), 1.5, None, 1)]
     report = recovery._report("script", outcomes, ())
     assert report.figures["worst_recovery_seconds"] is None
     assert report.figures["finalized_lost"] == 1
@@ -144,7 +144,7 @@ def test_a_missing_recovery_has_no_measurement() -> None:
 def test_the_command_prints_its_report_and_fails_without_recovery_or_with_a_loss(
     seconds: float | None, lost: int, exit_code: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    report = recovery._report("script", [Outcome(Fault("kill", NODES, 5.0), 1.0, seconds, lost)], ())
+    report = recovery._report("script", [Recovery(Fault("kill", NODES, 5.0), 1.0, seconds, lost)], ())
     monkeypatch.setattr(recovery, "run", lambda *_, **__: report)
     result = CliRunner().invoke(command, ["recovery", "--json"])
     assert result.exit_code == exit_code

@@ -21,12 +21,12 @@ ACCEPTED = ("same", "warned", "refused", "same once named", "warned once named")
 """The other kinds are ``silent`` and ``wrongly refused``."""
 
 
-class Outcome(NamedTuple):
+class Judgement(NamedTuple):
     kind: str
     detail: str = ""
 
 
-def judge(case: Case, **names: Any) -> Outcome:
+def judge(case: Case, **names: Any) -> Judgement:
     """Evaluate a case. If that is called ambiguous, name the output and the target, as the message says."""
     model, data = (case.model, case.data) if case.trainer is None else split_trainer(case.trainer)[:2]
     try:
@@ -43,9 +43,9 @@ def judge(case: Case, **names: Any) -> Outcome:
     has_other_loss = case.recipe.loss in ("smoothed", "weighted") or case.recipe.task == "two heads"
     doubts_rows = any("own batches" in str(warning.message) for warning in caught)
     if doubts_rows or (is_warned and not has_other_loss):
-        return Outcome("wrongly warned", str(caught[-1].message))
+        return Judgement("wrongly warned", str(caught[-1].message))
     if is_same:
-        return Outcome("same")
+        return Judgement("same")
     # The warning excuses another loss, and nothing else.
     others = case.expected.keys() - {"loss"}
     if (
@@ -53,24 +53,24 @@ def judge(case: Case, **names: Any) -> Outcome:
         and others
         and all(math.isclose(metrics.get(name, -1), case.expected[name], rel_tol=1e-4) for name in others)
     ):
-        return Outcome("warned")
-    return Outcome("silent", f"{metrics} instead of {case.expected}")
+        return Judgement("warned")
+    return Judgement("silent", f"{metrics} instead of {case.expected}")
 
 
-def _judge_refusal(case: Case, message: str, names: dict[str, Any]) -> Outcome:
+def _judge_refusal(case: Case, message: str, names: dict[str, Any]) -> Judgement:
     if not case.refusal or not re.search(case.refusal, message):
-        return Outcome("wrongly refused", message)
+        return Judgement("wrongly refused", message)
     advised = {}
     if "ambiguous" in message:
         advised = case.names
     elif 'pass scorer="classification"' in message and case.expected:
         advised = {"scorer": "classification"}
     if not advised:
-        return Outcome("refused", message)
+        return Judgement("refused", message)
     if advised.keys() <= names.keys():
-        return Outcome("wrongly refused", message)
+        return Judgement("wrongly refused", message)
     outcome = judge(case, **names, **advised)
-    return Outcome(f"{outcome.kind} once named") if outcome.kind in ("same", "warned") else outcome
+    return Judgement(f"{outcome.kind} once named") if outcome.kind in ("same", "warned") else outcome
 
 
 def main(first: int, last: int) -> None:

@@ -19,7 +19,7 @@ from pathlib import Path
 import torch
 
 from tests.finetuning.trainings.recipes import Recipe
-from tests.finetuning.trainings.verdicts import Outcome, judge, minimise
+from tests.finetuning.trainings.verdicts import Finding, judge, minimise
 
 
 def run_seed(seed: int, minimises: bool) -> str:
@@ -28,7 +28,7 @@ def run_seed(seed: int, minimises: bool) -> str:
     recipe = Recipe.draw(seed)
     verdict = judge(recipe)
     seconds = time.process_time() - began
-    if minimises and (verdict.outcome.is_failure or verdict.outcome is Outcome.REFUSED_OBSCURELY):
+    if minimises and (verdict.outcome.is_failure or verdict.outcome is Finding.REFUSED_OBSCURELY):
         recipe, verdict = minimise(recipe, verdict)
     evidence = " ".join(verdict.evidence.split())
     return f"{seed}\t{verdict.outcome}\t{seconds:.2f}\t{evidence}\t{recipe}"
@@ -49,7 +49,7 @@ def main(arguments: list[str]) -> int:
     options = parser.parse_args(arguments)
 
     lines = read_log(options.log)
-    outcomes: Counter[Outcome] = Counter()
+    outcomes: Counter[Finding] = Counter()
     seconds = 0.0
     for seed in range(options.first, options.end):
         if seed not in lines:
@@ -59,10 +59,10 @@ def main(arguments: list[str]) -> int:
                 with options.log.open("a", encoding="utf-8") as log:
                     log.write(f"{lines[seed]}\n")
         _, outcome, taken, *_ = lines[seed].split("\t")
-        outcomes[Outcome(outcome)] += 1
+        outcomes[Finding(outcome)] += 1
         seconds += float(taken)
 
-    tally = ", ".join(f"{outcomes[outcome]} {outcome}" for outcome in Outcome)
+    tally = ", ".join(f"{outcomes[outcome]} {outcome}" for outcome in Finding)
     print(f"{tally}; {seconds / max(1, outcomes.total()):.2f} CPU seconds each")
     return int(any(outcome.is_failure for outcome in outcomes))
 

@@ -27,7 +27,7 @@ UNSTABLE = 0.05
 """The share of the model's movement above which that allowance would hide a fault."""
 
 
-class Outcome(StrEnum):
+class Finding(StrEnum):
     """How a training ends. Those in upper case are failures."""
 
     SAME = "same"
@@ -56,7 +56,7 @@ class Outcome(StrEnum):
 
 @dataclass(frozen=True)
 class Verdict:
-    outcome: Outcome
+    outcome: Finding
     evidence: str = ""
 
 
@@ -88,10 +88,10 @@ def judge(recipe: Recipe) -> Verdict:
     if result.is_refused:
         return _judge_refusal(recipe, str(result.error))
     if result.error:
-        return Verdict(Outcome.CRASH, repr(result.error))
+        return Verdict(Finding.CRASH, repr(result.error))
 
     verdict = compare_with_library(recipe, result.state)
-    if verdict.outcome is Outcome.SILENT:
+    if verdict.outcome is Finding.SILENT:
         verdict = _check_explanation(recipe, result, verdict.evidence)
     elif known := [name for name in _find_all_causes(result) if not CAUSES[name].is_guess]:
         verdict = replace(verdict, evidence=f"although it names {' and '.join(known)}")
@@ -101,15 +101,15 @@ def judge(recipe: Recipe) -> Verdict:
     for call in result.calls:
         known = [name for name in find_causes(call.before) if not CAUSES[name].is_guess]
         if known and re.search(SAME_CLAIM, call.before):
-            return Verdict(Outcome.FALSE_CLAIM, f"it says 'the same', and names {' and '.join(known)}")
+            return Verdict(Finding.FALSE_CLAIM, f"it says 'the same', and names {' and '.join(known)}")
     return verdict
 
 
 def _judge_refusal(recipe: Recipe, message: str) -> Verdict:
     is_zero_head = recipe.head == "zero" and re.search(r"heads\..*starts as zeros", message)
     if not (recipe.has_trap or is_zero_head):
-        return Verdict(Outcome.FALSE_REFUSAL, message)
-    return Verdict(Outcome.REFUSED if re.search(NAMES_TRAP, message) else Outcome.REFUSED_OBSCURELY, message)
+        return Verdict(Finding.FALSE_REFUSAL, message)
+    return Verdict(Finding.REFUSED if re.search(NAMES_TRAP, message) else Finding.REFUSED_OBSCURELY, message)
 
 
 def find_causes(text: str) -> list[str]:
@@ -129,21 +129,21 @@ def _check_explanation(recipe: Recipe, result: Result, difference: str) -> Verdi
     for name in named:
         remedied = replace(remedied, **CAUSES[name].remedy)
     if remedied == recipe:
-        return Verdict(Outcome.SILENT, difference)
+        return Verdict(Finding.SILENT, difference)
 
     evidence = f"{difference}; it names {' and '.join(named)}"
     again = train_with_solvent(remedied)
     if again.is_refused and re.search(NAMES_TRAP, str(again.error)):
-        return Verdict(Outcome.UNDECIDED, f"{evidence}, and without that it is refused: {again.error}")
+        return Verdict(Finding.UNDECIDED, f"{evidence}, and without that it is refused: {again.error}")
     if again.error:
-        return Verdict(Outcome.WRONG_CAUSE, f"{evidence}, but without that it raises {again.error!r}")
+        return Verdict(Finding.WRONG_CAUSE, f"{evidence}, but without that it raises {again.error!r}")
     remainder = compare_with_library(remedied, again.state)
-    if remainder.outcome is Outcome.SILENT:
-        return Verdict(Outcome.WRONG_CAUSE, f"{evidence}, but without that {remainder.evidence}")
-    if remainder.outcome is Outcome.UNDECIDED:
+    if remainder.outcome is Finding.SILENT:
+        return Verdict(Finding.WRONG_CAUSE, f"{evidence}, but without that {remainder.evidence}")
+    if remainder.outcome is Finding.UNDECIDED:
         return remainder
     is_noted = named == find_causes("\n".join(call.before for call in result.calls))
-    return Verdict(Outcome.NOTED if is_noted else Outcome.WARNED, evidence)
+    return Verdict(Finding.NOTED if is_noted else Finding.WARNED, evidence)
 
 
 def compare_with_library(recipe: Recipe, state: State) -> Verdict:
@@ -156,17 +156,17 @@ def compare_with_library(recipe: Recipe, state: State) -> Verdict:
     allowed = {name: TOLERANCE * movements.get(name, 0.0) + ROUNDING * (1 + sizes.get(name, 0.0)) for name in errors}
     suspects = [name for name, error in errors.items() if not error <= allowed[name]]
     if not suspects:
-        return Verdict(Outcome.SAME)
+        return Verdict(Finding.SAME)
 
     drifts = _measure_distances(train_in_library(recipe, ROUNDING), wanted)
     different = [name for name in suspects if not errors[name] <= allowed[name] + MARGIN * drifts.get(name, 0.0)]
     weights = [name for name in start if " of " not in name]
     is_unstable = not MARGIN * sum(map(drifts.get, weights)) <= UNSTABLE * sum(map(movements.get, weights))
     if not different:
-        return Verdict(Outcome.UNDECIDED if is_unstable else Outcome.SAME)
+        return Verdict(Finding.UNDECIDED if is_unstable else Finding.SAME)
     shares = {name: errors[name] / (movements.get(name) or errors[name]) for name in different}
     worst = max(shares, key=lambda name: (name in weights, shares[name]))
-    return Verdict(Outcome.SILENT, f"{worst} is off by {shares[worst]:.2%} of its movement")
+    return Verdict(Finding.SILENT, f"{worst} is off by {shares[worst]:.2%} of its movement")
 
 
 def train_in_library(recipe: Recipe, noise: float = 0.0) -> State:
@@ -186,10 +186,10 @@ def _measure_distances(state: State, other: State) -> dict[str, float]:
 def minimise(recipe: Recipe, verdict: Verdict) -> tuple[Recipe, Verdict]:
     """Remove the ingredients of a failing recipe one by one, for as long as it fails in the same way."""
     kinds = {verdict.outcome}
-    if verdict.outcome is Outcome.WRONG_CAUSE:  # without the cause that is named, the other one is silent
-        kinds.add(Outcome.SILENT)
-    if verdict.outcome is Outcome.REFUSED_OBSCURELY:  # the trap may have nothing to do with it
-        kinds.add(Outcome.FALSE_REFUSAL)
+    if verdict.outcome is Finding.WRONG_CAUSE:  # without the cause that is named, the other one is silent
+        kinds.add(Finding.SILENT)
+    if verdict.outcome is Finding.REFUSED_OBSCURELY:  # the trap may have nothing to do with it
+        kinds.add(Finding.FALSE_REFUSAL)
     needed = 0
     while candidates := list(recipe.list_simpler())[needed:]:
         simpler_verdict = judge(candidates[0])

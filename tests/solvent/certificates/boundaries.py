@@ -55,7 +55,7 @@ Change = Callable[[Path], bytes | None]
 """Changes a copy of the folder. Returns its genesis hash, if that has changed too."""
 
 
-class Outcome(NamedTuple):
+class VerifyRun(NamedTuple):
     """How a verification ended: ``ending`` is an exit code, ``announced`` for a large replay, or else a fault."""
 
     ending: str
@@ -190,7 +190,7 @@ def _write_json(path: str, build: Callable[[], Any], copy: Path) -> None:
     (copy / path).write_text(json.dumps(build()))
 
 
-def measure(folder: Path, genesis: bytes, *options: str) -> Outcome:
+def measure(folder: Path, genesis: bytes, *options: str) -> VerifyRun:
     """Run ``solvent verify`` in this process, until it ends, announces a large replay, or has used `MAX_SECONDS`."""
 
     def run_if_small(*arguments: Any, on_plan: Callable[[Work], object]) -> Any:
@@ -219,7 +219,7 @@ def measure(folder: Path, genesis: bytes, *options: str) -> Outcome:
     finally:
         signal.setitimer(signal.ITIMER_PROF, 0)
     peak_kilobytes = Path("/proc/self/status").read_text().split("VmHWM:")[1].split()[0]
-    return Outcome(ending, output, time.process_time() - started, 1024 * int(peak_kilobytes))
+    return VerifyRun(ending, output, time.process_time() - started, 1024 * int(peak_kilobytes))
 
 
 def list_extremes() -> dict[str, Change]:

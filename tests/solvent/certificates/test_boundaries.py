@@ -28,7 +28,7 @@ from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs.settlements import Replay
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Node
-from tests.solvent.certificates.boundaries import Outcome
+from tests.solvent.certificates.boundaries import VerifyRun
 from tests.solvent.certificates.chains import PLAN, Site, forge_block
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.extremes import EXTREMES, ONE, change_training, lengthen
@@ -109,12 +109,12 @@ def scored(notebook: Notebook) -> Path:
     return folder
 
 
-def sweep(folder: Path, selection: str, *options: str) -> dict[str, Outcome]:
+def sweep(folder: Path, selection: str, *options: str) -> dict[str, VerifyRun]:
     """Return the outcome of each case, which must be orderly."""
     command = [sys.executable, "-m", "tests.solvent.certificates.boundaries", str(folder), selection, *options]
     done = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-    outcomes = {name: Outcome(*fields) for name, fields in map(json.loads, done.stdout.splitlines())}
+    outcomes = {name: VerifyRun(*fields) for name, fields in map(json.loads, done.stdout.splitlines())}
     assert {name: outcome for name, outcome in outcomes.items() if not outcome.is_orderly} == {}
     return outcomes
 
