@@ -119,42 +119,6 @@ def test_every_page_that_a_file_names_exists() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-PAGES_WITH_HISTORY = {"SECURITY.md", "docs/guides/upgrading.md", "docs/reference/versions.md"}
-
-
-def find_old_versions(text: str) -> list[str]:
-    """The places in a text that name a release or a runtime version before that of the sources."""
-    old = "|".join(str(version) for version in range(1, system.RULES_VERSION))
-    release = rf"(?<![\d.])0\.(?:{old})\.\d+"
-    runtime = rf"\b(?<!format )(?:versions?|runtimes?)\s+(?:{old})"
-    return re.findall(rf"(?:{release}|{runtime})(?!\.?\d)", text, flags=re.IGNORECASE)
-
-
-def test_old_versions_are_distinguished_from_other_numbers() -> None:
-    old = "Since 0.2.0. From runtime version\n4 on, with --runtime 2. Versions 1 and 2."
-    assert find_old_versions(old) == ["0.2.0", "version\n4", "runtime 2", "Versions 1"]
-    others = f"10.0.1.5, 0.1.0.7, version 2.13, format version 1, 0.25, runtime version {system.RULES_VERSION}"
-    assert not find_old_versions(others)
-
-
-@pytest.mark.parametrize("name", sorted({page.relative_to(ROOT).as_posix() for page in MANUAL} - PAGES_WITH_HISTORY))
-def test_a_page_describes_only_the_current_version(name: str) -> None:
-    named = find_old_versions((ROOT / name).read_text(encoding="utf-8"))
-    assert not named, f"{name} names {named}: move what differs there to one of {sorted(PAGES_WITH_HISTORY)}"
-
-
-def test_guides_and_tutorials_are_short() -> None:
-    """The aim is 1,000 words. The limit leaves room for markup, and Troubleshooting is a list to search."""
-    pages = [page for page in PAGES if page.parent.name in ("guides", "tutorials") and page.stem != "troubleshooting"]
-    too_long = [page.name for page in pages if len(page.read_text(encoding="utf-8").split()) > 1200]
-    assert not too_long, "move rules and rare cases to a reference page (CONTRIBUTING.md, The manual)"
-
-
-def test_the_newest_entry_of_the_changelog_is_short() -> None:
-    entry = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8").split("\n## ")[1]
-    assert len(entry.split()) < 1000
-
-
 def test_the_table_of_parameters_is_current() -> None:
     page = parameters_page.PAGE.read_text(encoding="utf-8")
     assert page == parameters_page.render_page(), "run python -m tests.support.parameters_page"

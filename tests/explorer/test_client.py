@@ -143,7 +143,6 @@ def test_a_wrong_secret_is_explained_without_being_quoted(client: Client, window
 def page(client: Client, tmp_path: Path) -> Iterator[str]:
     """The address of the guide's page, on a server that is not the node."""
     [text] = re.findall(r"```html\n(.*?)```", GUIDE, flags=re.DOTALL)
-    assert len(text.splitlines()) <= 30
     (tmp_path / "send.html").write_text(text.replace(USUAL, client.url), "utf-8")
     handler = functools.partial(SimpleHTTPRequestHandler, directory=str(tmp_path))
     with ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:

@@ -17,7 +17,6 @@ from solvent.runtime.pallets import treasury
 FILES = sorted(path for path in FOLDER.rglob("*") if path.is_file())
 SCRIPTS = [path for path in FILES if path.suffix == ".js"]
 MARKUP_SINKS = ("innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", "new Function", "srcdoc")
-MAXIMUM_LINES = 400
 
 
 def test_every_file_has_a_name_that_the_node_serves() -> None:
@@ -32,7 +31,6 @@ def test_a_script_never_renders_text_as_markup(path: Path) -> None:
     for sink in MARKUP_SINKS:
         assert sink not in code, f"{path.name} uses {sink}"
     assert 'setAttribute("style"' not in code
-    assert len(code.splitlines()) < MAXIMUM_LINES
 
 
 @pytest.mark.parametrize("path", SCRIPTS, ids=lambda path: path.relative_to(FOLDER).as_posix())

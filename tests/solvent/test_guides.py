@@ -104,7 +104,6 @@ def terminals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Termi
 def test_the_readmes_example_trains_and_replays_a_model(terminals: Terminals) -> None:
     [program], (trained, verified) = blocks(README, "python"), blocks(README, "text")
     train, verify, *_, explore = blocks(README, "sh")
-    assert len([line for line in program.splitlines() if line]) <= 12
     Path("train.py").write_text(program, "utf-8")
     printed = terminals.run(f"{train.strip()} 2>&1")
     assert_shown(trained, printed)

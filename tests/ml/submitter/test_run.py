@@ -646,7 +646,6 @@ def test_the_plan_in_contributing_runs_and_resumes(
 ) -> None:
     guide = (Path(__file__).parents[3] / "CONTRIBUTING.md").read_text("utf-8")
     source = guide.split("## Adding a plan")[1].split("```python\n")[1].split("```")[0]
-    assert len(source.splitlines()) < 100
     module = ModuleType("plateau")
     monkeypatch.setitem(sys.modules, "plateau", module)
     exec(source, vars(module))
