@@ -14,6 +14,7 @@ from solvent.runtime.codec import Record, encode
 from solvent.runtime.executive import apply_extrinsic, validate_extrinsic
 from solvent.runtime.pallets import caps, proofs, proxy, reports, system, utility, workers
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import MAX_INPUTS
 from solvent.runtime.weights import LONGEST_ARGUMENTS, SHORT_ARGUMENTS, compute_extrinsic_weight
 from tests.support.chain import TestChain, account, build_call
@@ -98,4 +99,7 @@ def test_the_largest_report_is_not_too_long() -> None:
 
 
 def test_the_longest_remark_is_made() -> None:
-    TestChain().submit("//Alice", system.Remark(bytes(system.MAX_REMARK_BYTES)))
+    chain = TestChain()
+    data = bytes(system.MAX_REMARK_BYTES)
+    chain.submit("//Alice", system.Remark(data))
+    assert [event.hash for event in chain.events(system.Remarked)] == [hash_tagged(b"solvent:remark", data)]

@@ -137,7 +137,25 @@ def capture(loss: Any, target: np.ndarray) -> None:
 
 
 def test_an_integer_regression_target_is_cast_to_float() -> None:
-    capture(nn.MSELoss(), np.arange(8)[:, None])
+    data = as_dataset({"x": np.random.default_rng(0).random((8, 4)), "price": np.arange(-4, 4)[:, None]})
+    assert data.fields["price"].dtype.kind == "i"
+    model = nn.Linear(4, 1)
+    optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
+    task = capture_task(model, nn.MSELoss(), optimizer, data.layout, batch_size=4, steps=3)
+    checked, _, _ = task.check()
+    inputs = JobInputs(job_of(checked, task, data, 4), data.fields, task.scalars)
+    ours: list[float] = []
+    run_segment(Executor(checked), inputs, start_state(task, model), lambda _, found: ours.append(float(found["loss"])))
+
+    expected = []
+    for step in range(3):
+        batch = {name: torch.from_numpy(array) for name, array in inputs.batch(step).items()}
+        optimizer.zero_grad()
+        loss = F.mse_loss(model(batch["x"]), batch["price"].float())
+        loss.backward()  # type: ignore[no-untyped-call]
+        optimizer.step()
+        expected.append(loss.item())
+    assert ours == pytest.approx(expected, rel=1e-5)
 
 
 @pytest.mark.parametrize("loss", [nn.MSELoss(), lambda out, price: F.l1_loss(out, price)])

@@ -216,7 +216,9 @@ def test_skipped_slots_belong_to_the_session_after_them(network: Network) -> Non
     network.skip_slots = 3 * EPOCH
     network.author()
     skipped = (network.session.epoch - 1) * EPOCH
+    index = session.INDEX.get(network.state)
     network.submit("//Submitter", network.headers_report("//Bob", skipped))
+    assert network.event(offences.OffenceReported).session == index
 
 
 def test_old_sessions_and_their_offenders_are_pruned(network: Network) -> None:
