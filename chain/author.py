@@ -98,7 +98,7 @@ class BlockBuilder:
     def _order_candidates(self) -> Iterator[PoolEntry | None]:
         """Yield the pool's extrinsics, and None for a step that only postponed one.
 
-        Operational calls that fail by now do not pause the clock, so they must not take room from those that succeed.
+        Operational calls that fail by now do not pause the clock, so they must not take space from those that succeed.
         They come after these, but still ahead of all tips, because their senders' next moves wait for them.
         """
         postponed: list[PoolEntry] = []
@@ -140,10 +140,10 @@ class BlockBuilder:
             return False
         # A dry run within a block is not exact, so the executive has the last word on a move that has failed one.
         may_succeed = entry.hash in self._demoted and self._demoted_misfits < MAX_MISFITS
-        return entry.is_provisional or may_succeed or self._has_room(entry.validity)
+        return entry.is_provisional or may_succeed or self._fits(entry.validity)
 
-    def _has_room(self, validity: Validity) -> bool:
-        """Return whether the block has room for this weight and length, by the rule that all runtime versions have."""
+    def _fits(self, validity: Validity) -> bool:
+        """Return whether this weight and length fit into the block, by the rule that all runtime versions have."""
         used = self._context
         weight_limit, length_limit = self._block_limits
         if used.weight + validity.weight > weight_limit or used.length + validity.length > length_limit:

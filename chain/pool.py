@@ -194,7 +194,7 @@ class Pool:
         self._check_limits(entry, replaced)
         for other in replaced:
             self._remove(other)
-        # What made room may be what this one depends on.
+        # What was evicted may be what this one depends on.
         entry.missing = self._missing_tags(entry)
         self._insert(entry)
         for other in replaced:  # one with another nonce, for the same duty, leaves a gap
@@ -247,7 +247,7 @@ class Pool:
             self._demote(evicted)
 
     def _choose_evicted(self, entry: PoolEntry, replaced: list[PoolEntry]) -> list[PoolEntry]:
-        """Return the extrinsics that must leave to make room for ``entry``. Raises `PoolFull`, and then none leaves."""
+        """Return the extrinsics to evict for ``entry``. Raises `PoolFull`, and then none leaves."""
         excess_count = len(self._entries) + 1 - len(replaced) - self.limits.count
         excess_bytes = self._bytes + len(entry.raw) - _count_bytes(replaced) - self.limits.byte_count
         if excess_count <= 0 and excess_bytes <= 0:

@@ -4,9 +4,9 @@
 
     BlobError
     |-- BlobMismatch          the bytes do not hash to the name they were given
-    |-- BlobQuotaExceeded     no room, by the account's or the store's capacity
-    |   `-- BlobTooLarge      no room for a blob that is being fetched
-    |-- BlobDiskFull          the disk has no room left, whatever the quotas say
+    |-- BlobQuotaExceeded     no space, by the account's or the store's capacity
+    |   `-- BlobTooLarge      no space for a blob that is being fetched
+    |-- BlobDiskFull          the disk has no space left, whatever the quotas say
     |-- BlobOffsetMismatch    a resumed upload that does not continue where the stored part ends
     |-- BlobBusy              another request is uploading the same blob, or too many are being fetched
     |-- BlobMissing           neither this node nor a peer of it holds the blob

@@ -26,7 +26,7 @@ class Entry:
     used_at: float = 0.0
     """When it was last offered or read, in Unix seconds."""
     was_requested: bool = False
-    """Whether it was uploaded after somebody had asked for it. A restart forgets that."""
+    """Whether it was uploaded after somebody had asked for it. A restart resets it."""
     was_served: bool = False
     """Whether it was read to its end."""
     later_offers: dict[str, float] = field(default_factory=dict)
@@ -47,7 +47,7 @@ class Entry:
 
 
 class Purpose(Enum):
-    """Why room is needed, which decides what may be evicted."""
+    """Why space is needed, which decides what may be evicted."""
 
     FETCH = auto()
     """A copy from peers, which anybody can cause."""
@@ -90,7 +90,7 @@ class EvictionPolicy:
         return []
 
     def list_evictable(self, purpose: Purpose, uploader: str) -> list[bytes]:
-        """Return the blobs that may make room, in the order in which they go."""
+        """Return the blobs that may be evicted, in the order of eviction."""
         if purpose is Purpose.FETCH:
             return self._list_copies()
         uploaded = (root for root, entry in self._entries.items() if entry.owner != CACHED)

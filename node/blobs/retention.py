@@ -1,7 +1,7 @@
 """Which uploads a node keeps, so that finished work never blocks new work.
 
 An upload is *claimed* while an open task needs it, or while it is recent and waits for its task. Only claimed uploads
-count against a quota, and they stay. The rest is finished work, which makes room in the order of `usage.Worth`.
+count against a quota, and they stay. The rest is finished work, which is evicted in the order of `usage.Worth`.
 Each account that offers a blob has its own claim, and the first of them is charged.
 
 A node evicts copies from peers, then the uploader's finished work, then that of others, then models that were
@@ -40,9 +40,9 @@ RECENT_SECONDS = 3600.0
 IDLE_SECONDS = 600.0
 """How long an unread checkpoint waits for whoever wanted it."""
 AWAITED_SECONDS = 24 * 3600.0
-"""How long one of a submitter's newest task stays while there is room. A trainer evaluates them one by one."""
+"""How long one of a submitter's newest task stays while there is space. A trainer evaluates them one by one."""
 CHECKPOINTS_SHARE = 1 / 20
-"""The part of the capacity that superseded states may take, even while there is room."""
+"""The part of the capacity that superseded states may take, even while there is space."""
 MODELS_SHARE = 1 / 2
 """The part that all models may take. A new submitter cannot evict them before it pays, so it needs the rest."""
 SWEEP_SECONDS = 60.0
@@ -110,7 +110,7 @@ class Retention(EvictionPolicy):
         return [*unneeded, *self._list_uploads(purpose, uploader), *last_resort]
 
     def _list_uploads(self, purpose: Purpose, uploader: str) -> list[bytes]:
-        """Return the uploads that may make room, in the order in which they go."""
+        """Return the uploads that may be evicted, in the order of eviction."""
         uploaded = (root for root, entry in self._entries.items() if entry.owner != CACHED)
         evictable = (root for root in uploaded if self._may_evict(root, purpose, uploader))
         return sorted(evictable, key=lambda root: self._rank(root, uploader))
@@ -187,7 +187,7 @@ class Retention(EvictionPolicy):
             for solver in solvers.intersection(self._entries[root].offers):
                 self._store.release(root, solver)
 
-    # --- deleting what is superseded, before its room is needed
+    # --- deleting what is superseded, before its space is needed
 
     async def run(self, bell: Notifier) -> None:
         """Make a pass whenever the chain may have changed, until cancelled."""

@@ -141,19 +141,19 @@ class BlobStore:
 
     def room(self) -> int:
         """Return the bytes that paid work can have, if all finished work is evicted."""
-        return max(self._measure_room(Purpose.PAID, self._held()), 0)
+        return max(self._measure_space(Purpose.PAID, self._held()), 0)
 
     def reservable(self) -> int:
         """Return the bytes that reserved blobs can have, including those that they have already."""
-        return self._measure_room(Purpose.OWED, self._pinned())
+        return self._measure_space(Purpose.OWED, self._pinned())
 
-    def _measure_room(self, purpose: Purpose, held: set[bytes]) -> int:
+    def _measure_space(self, purpose: Purpose, held: set[bytes]) -> int:
         staying = self._entries.keys() - self._list_evictable(purpose, CACHED, held)
         arriving = sum(upload.size for upload in self._uploads.values())
         return self.limit() - arriving - sum(self._entries[root].size for root in staying)
 
     def reserve(self, key: bytes, blobs: Collection[tuple[bytes, int]]) -> None:
-        """Reserve room for these (root, size), instead of what was reserved for the session ``key`` before."""
+        """Reserve space for these (root, size), instead of what was reserved for the session ``key`` before."""
         self._reserved[key] = blobs
 
     def _is_reserved(self, root: bytes, size: int) -> bool:
@@ -192,7 +192,7 @@ class BlobStore:
             self._check_account(owner, size)
         if offset == 0:
             self.incoming_path(root).unlink(missing_ok=True)
-        self._make_room(size - offset, self.incoming_path(root), purpose, owner)
+        self._free_space(size - offset, self.incoming_path(root), purpose, owner)
         upload = self._uploads[root] = Upload(self.incoming_path(root), root, size, owner, self._on_upload_end)
         return upload
 
@@ -200,7 +200,7 @@ class BlobStore:
         return self.policy.owes_result(owner) and not self.wanted.among([root])
 
     def _evict_requested(self, owner: str, size: int) -> None:
-        """Make room for what a solver owes among its requested checkpoints, which nobody may ever read."""
+        """Free space for what a solver owes among its requested checkpoints, which nobody may ever read."""
         for root in self.policy.list_requested(owner):
             fits_quota = self._is_owing(owner) or self.charged(owner) + size <= self.quota()
             if fits_quota and size <= self.room():
@@ -239,13 +239,13 @@ class BlobStore:
             raise BlobTooLarge(size, f"blob {root.hex()} has {size} bytes, and another size was reserved for it")
         kept = path.stat().st_size if path.exists() else 0
         try:
-            self._make_room(size - kept, path, Purpose.OWED if is_reserved else Purpose.FETCH, CACHED)
+            self._free_space(size - kept, path, Purpose.OWED if is_reserved else Purpose.FETCH, CACHED)
         except BlobQuotaExceeded as error:
             raise BlobTooLarge(size, str(error)) from None
         partial_blob = self._partial_blobs[root] = PartialBlob(path, root, size)
         return partial_blob
 
-    def _make_room(self, size: int, target: Path, purpose: Purpose, uploader: str) -> None:
+    def _free_space(self, size: int, target: Path, purpose: Purpose, uploader: str) -> None:
         """Evict interrupted parts, then unpinned blobs, until ``size`` more bytes of the part at ``target`` fit."""
         missing = self.used() + size - self.limit()
         folders = (self._fetching,) if purpose is Purpose.FETCH else (self._fetching, self._incoming)

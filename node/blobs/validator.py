@@ -38,19 +38,19 @@ class DemandedState(NamedTuple):
     size: int
 
 
-def admit(asked: Sequence[DemandedState], room: int) -> list[bytes]:
-    """Return the placements to store now within ``room`` bytes: the oldest state, then the smallest first.
+def admit(demands: Sequence[DemandedState], capacity: int) -> list[bytes]:
+    """Return the placements to store now within ``capacity`` bytes: the oldest state, then the smallest first.
 
     Large, slow states thus cannot keep out a small one, and a stream of small ones cannot keep out a large one. All
     validators use this order, so that enough of them work on the same states to decide them.
     """
-    fitting = sorted(demand for demand in asked if demand.size <= room)
+    fitting = sorted(demand for demand in demands if demand.size <= capacity)
     admitted, taken = list[bytes](), Counter[bytes]()
     for demand in (*fitting[:1], *sorted(fitting[1:], key=lambda demand: demand.size)):
-        if demand.size <= room and taken[demand.solver] < STATES:
+        if demand.size <= capacity and taken[demand.solver] < STATES:
             admitted.append(demand.placement)
             taken[demand.solver] += 1
-            room -= demand.size
+            capacity -= demand.size
     return admitted
 
 
@@ -92,17 +92,17 @@ class ValidatorHolder(BlobHolder):
     def _reserve(self, state: State, placement_ids: Sequence[bytes]) -> list[bytes]:
         """Give the store's space to the states that are admitted, stop fetching the others, and return the former."""
         demands = _list_demanded(state, set(placement_ids)) if placement_ids else []
-        room = self._node.blobs.reservable() if demands else 0
-        admitted = admit(demands, room)
+        capacity = self._node.blobs.reservable() if demands else 0
+        admitted = admit(demands, capacity)
         self._reserved = {(blob.root, blob.size) for key in admitted for blob in blobs.ITEMS.get(state, key) or ()}
         self._node.blobs.reserve(self._signer.public, self._reserved)
         for scope, item in self._running.items():
             if (item.root, item.size) not in self._reserved:
                 scope.cancel()
         for demand in demands:
-            if demand.size > room and demand.placement not in self._waiting:
+            if demand.size > capacity and demand.placement not in self._waiting:
                 text = "Demanded state %s needs %d bytes, and the blob store has room for %d; raise --blob-capacity."
-                logger.warning(text, demand.placement.hex(), demand.size, max(room, 0))
+                logger.warning(text, demand.placement.hex(), demand.size, max(capacity, 0))
         self._waiting = {demand.placement for demand in demands}.difference(admitted)
         return admitted
 

@@ -112,7 +112,7 @@ class MaskBranchMode(TorchFunctionMode):
         return self.selected.get(id(args[0]), (None, None))[1] if name in ("squeeze", "flatten") else None
 
     def count(self, number: Tensor, mask: Tensor) -> Any:
-        """Return the number in a tensor that tells how many a mask selects."""
+        """Return the value of a tensor that counts what a mask selects."""
         return self._as_count(int(number), mask)
 
     def _as_count(self, number: int, mask: Tensor) -> Count:

@@ -43,7 +43,7 @@ def _as_constant(values: Tensor) -> Tensor:
 
 
 class KnownValues(TorchFunctionMode):
-    """Follows the values of the tensors that it is told with `know`. Mutable."""
+    """Tracks the values of the tensors that are registered with `know`. Mutable."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -73,7 +73,7 @@ class KnownValues(TorchFunctionMode):
         else:
             is_computed = False
         if is_write and not is_computed and operands:
-            self._forget(operands[0])
+            self._invalidate(operands[0])
         return result
 
     def _is_known(self, value: Any) -> bool:
@@ -135,8 +135,8 @@ class KnownValues(TorchFunctionMode):
                 self.know(traced, real)
         return True
 
-    def _forget(self, written: Tensor) -> None:
-        """Forget a tensor that unknown values are written to, and all views of its memory."""
+    def _invalidate(self, written: Tensor) -> None:
+        """Invalidate a tensor that unknown values are written to, and all views of its memory."""
         if not self._is_known(written):
             return
         with computing_really():

@@ -350,10 +350,8 @@ def scatter(builder: Builder, node: Application) -> Ref:
     if count > MAX_SELECTED or not fits:
         return _scatter_many(builder, node)
     column = along(builder, shape, axis)
-    for number in range(count):
-        index, value = (
-            _slice(builder, ref, axis, number) if isinstance(ref, Ref) else ref for ref in (indices, values)
-        )
+    for k in range(count):
+        index, value = (_slice(builder, ref, axis, k) if isinstance(ref, Ref) else ref for ref in (indices, values))
         value = tensor(builder, value, builder.dtype(result))
         result = builder.emit("select", [builder.emit("equal", [index, column]), value, result])
     return result

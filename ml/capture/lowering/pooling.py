@@ -37,8 +37,7 @@ def max_pool_backward(builder: Builder, node: Application) -> Ref:
 
 @dataclass(frozen=True, slots=True)
 class _Average:
-    """An average pool: its windows, their weights, how many elements each covers where that differs, and the rows and
-    columns beyond the padding that ``ceil_mode`` reaches."""
+    """An average pool. ``counts``: each window's elements, if unequal; ``beyond``: the overhang of ``ceil_mode``."""
 
     geometry: Geometry
     weights: Ref

@@ -153,10 +153,7 @@ class Reading:
 
     def weight(self, combination: tuple[Neighbour, ...], gradient_axis: int | None = None) -> Ref:
         """Return the product of the weights, as a column. ``gradient_axis`` contributes its derivative instead."""
-        factors = [
-            neighbour.derivative if axis == gradient_axis else neighbour.weight
-            for axis, neighbour in enumerate(combination)
-        ]
+        factors = [tap.derivative if axis == gradient_axis else tap.weight for axis, tap in enumerate(combination)]
         combined = product(self.builder, *factors)
         return self.builder.reshape(combined, (*self.builder.shape(combination[0].number), 1))
 

@@ -219,8 +219,7 @@ def distances(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten._cdist_backward.default")
 def distances_backward(builder: Builder, node: Application) -> Ref:
-    """Lower the gradient of pairwise distances by the first argument: each difference over its distance (0 where that
-    is 0), or its sign for order 1."""
+    """Lower the gradient of `cdist` by x: each difference over its distance (0 at distance 0), or its sign for p=1."""
     gradient, _, _, order, norms = node.args
     differences, zero, shape = _differences(builder, node, 1), builder.constant(0.0), (*builder.shape(gradient), 1)
     if order == 1:

@@ -45,8 +45,7 @@ def _columns(builder: Builder, images: Ref, shape: Shape) -> Ref:
 
 
 def _split(node: Application, at: int) -> tuple[list[Any], list[Any]]:
-    """Return the options of a pool from its kernel on, for height and width, and for the layers: sizes that come in
-    threes."""
+    """Split a 3-D pool's kernel, stride and padding into those for height and width, and those for depth."""
     kernel = _three(node.args[at])
     stride = _three(node.argument(at + 1, "stride") or kernel)
     padding = _three(node.argument(at + 2, "padding", 0))

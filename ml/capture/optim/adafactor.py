@@ -27,8 +27,7 @@ def kept_by_adafactor(options: Mapping[str, Any], shape: Shape) -> dict[str, Sha
 
 
 def adafactor_columns(options: Mapping[str, Any], rates: np.ndarray) -> dict[str, np.ndarray]:
-    """min(lr, 1 / sqrt(t)), the weight t^beta2_decay of the latest squares, and 1 - lr * weight decay; t counts from
-    1."""
+    """Return min(lr, 1 / sqrt(t)), the new squares' weight t^beta2_decay, and 1 - lr * weight decay, from t = 1."""
     steps = np.arange(1, len(rates) + 1, dtype=np.float64)
     columns = {RATE: np.minimum(rates, 1 / np.sqrt(steps)), WEIGHT: steps ** options["beta2_decay"]}
     return columns | ({DECAY: 1 - rates * options["weight_decay"]} if options["weight_decay"] else {})

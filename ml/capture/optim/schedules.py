@@ -131,8 +131,7 @@ def learning_rates(rates: Any, steps: int) -> list[Row] | None:
 def read_schedule(
     scheduler: Any, optimizer: torch.optim.Optimizer, steps: int, interval: Interval = EVERY_STEP
 ) -> tuple[list[Row], Momenta | None]:
-    """Every group's rate at every step, from a scheduler, or several, which are stepped after each ``interval`` of
-    steps, and the momenta if they change them."""
+    """Return each group's rate at every step under one or several schedulers, and the momenta if they change."""
     schedulers = list(scheduler) if isinstance(scheduler, list | tuple) else [scheduler]
     (schedule,) = run_schedules(schedulers, [optimizer], [optimizer, *schedulers], steps, interval)
     return schedule.rates, schedule.changing_momenta

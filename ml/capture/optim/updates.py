@@ -216,8 +216,7 @@ def _adam_columns(options: Options, rates: np.ndarray) -> Columns:
 
 
 def _adam(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
-    """Adam and AdamW (Kingma and Ba 2015; Loshchilov and Hutter 2019); with AMSGrad the root is of the largest mean of
-    squares so far (Reddi et al. 2018)."""
+    """Adam (Kingma and Ba 2015), AdamW (Loshchilov and Hutter 2019) and AMSGrad (Reddi et al. 2018)."""
     step, (m, v, *rest), (beta1, beta2) = formula.line.step, kept, formula.group.options["betas"]
     p, g = formula.decay(p, g)
     m = formula.mean(m, g, beta1)
@@ -277,8 +276,7 @@ def _nadam(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> lis
 
 
 def _radam_columns(options: Options, rates: np.ndarray) -> Columns:
-    """lr / (1 - beta1^t), and sqrt(1 - beta2^t) times the rectification, 0 where the variance is not to be used yet; t
-    counts from 1."""
+    """Return lr / (1 - beta1^t), and sqrt(1 - beta2^t) times the rectification (0 until that applies), from t = 1."""
     times, (beta1, beta2) = np.arange(1, len(rates) + 1), options["betas"]
     limit = 2 / (1 - beta2) - 1
     correction = 1 - beta2**times
@@ -365,8 +363,7 @@ def _asgd(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list
 
 
 def _rprop(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
-    """Rprop (Riedmiller and Braun 1993): each element has a step size of its own, which is kept as 0 before the first
-    step and begins as the learning rate."""
+    """Rprop (Riedmiller and Braun 1993), with a step size per element. A stored 0 stands for the learning rate."""
     step = formula.line.step
     line = formula.line
     options = formula.group.options
