@@ -30,8 +30,10 @@ LIKELY_SECONDS = 1.0
 """How long the likely holders have before all other peers are asked."""
 QUESTIONS_PER_SECOND = 200
 """Questions of all searches together."""
-MISSES_PER_SECOND, MISSES_AT_ONCE = 40, 1000
-"""Questions for one requester in searches that find nothing: on average, and after a pause."""
+MISSES_PER_SECOND, MISSES_AT_ONCE = 3, 300
+"""One requester's searches that find nothing: on average, and after a pause."""
+WASTED_PER_SECOND, WASTED_AT_ONCE = 40, 1000
+"""The questions of those searches, which is the tighter limit on a relay with many peers."""
 SEARCHES_PER_PEER = 8
 """Searches that one requester may wait for. Its other requests to this node must remain free for blocks."""
 QUESTIONS_PER_PEER = 4
@@ -88,7 +90,9 @@ class HolderSearch:
     """The searches of one relay, and the routes that they found. Mutable, bounded."""
 
     def __init__(self, host: Host, nursery: trio.Nursery, prove: Prove) -> None:
-        self._host, self._nursery, self._prove = host, nursery, prove
+        self._host = host
+        self._nursery = nursery
+        self._prove = prove
         self._routes: OrderedDict[bytes, Route] = OrderedDict()
         self._last_holder: OrderedDict[PeerId, PeerId] = OrderedDict()
         """By requester. A model is many blobs of one holder, and one question for each is cheaper than a search."""
@@ -98,6 +102,7 @@ class HolderSearch:
         self._waiting: Counter[PeerId] = Counter()
         self._questions = SharedRate(QUESTIONS_PER_SECOND)
         self._misses = BandwidthLimits(MISSES_PER_SECOND, MISSES_AT_ONCE)
+        self._wasted = BandwidthLimits(WASTED_PER_SECOND, WASTED_AT_ONCE)
         self._open: WeakValueDictionary[PeerId, trio.Semaphore] = WeakValueDictionary()
 
     def get_route(self, root: bytes, peers: Collection[PeerId]) -> Route | None:
@@ -115,7 +120,7 @@ class HolderSearch:
             with trio.move_on_after(ANSWER_SECONDS):
                 if self.get_route(root, peers) is None:
                     # A refusal would bring the next request at once, and each costs CPU time.
-                    await trio.sleep(self._misses.wait_for(requester, 0, trio.current_time()))
+                    await trio.sleep(self._count_misses(requester, 0, 0))
                 # Joining a search instead of starting another ends a question that relays have passed round in a loop.
                 if (earlier := self._searches.get(root)) is not None:
                     await earlier.is_over.wait()
@@ -148,7 +153,12 @@ class HolderSearch:
             if self._searches.get(root) is search:
                 del self._searches[root]
             if search.route is None:
-                self._misses.wait_for(requester, len(peers), trio.current_time())
+                self._count_misses(requester, 1, len(peers))
+
+    def _count_misses(self, requester: PeerId, searches: int, questions: int) -> float:
+        """Count searches that found nothing. Return the seconds that the requester's next search must wait."""
+        now = trio.current_time()
+        return max(self._misses.wait_for(requester, searches, now), self._wasted.wait_for(requester, questions, now))
 
     async def _ask_all(self, search: _Search, peers: Collection[PeerId]) -> None:
         if peers:

@@ -26,7 +26,7 @@ from solvent.cli.dispute_report import read_disputes
 from solvent.cli.node.testnet import write_network
 from solvent.cli.processes import ChildProcesses, die_with_parent
 from solvent.client import Client
-from solvent.node.blobs.search import MISSES_AT_ONCE
+from solvent.node.blobs.search import MISSES_AT_ONCE, SEARCHES_PER_PEER
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import tasks, workers
 from tests.links.world import MARKS, PORT, RPC_PORT, WORKERS, World, write_task
@@ -173,7 +173,7 @@ def test_a_home_that_asks_for_missing_blobs_without_end_slows_nobody_else(world:
 
     quiet = median(time_transfer(world) for _ in range(9))
     with world.machines["public"].entered(), Client() as chain, asking_for_missing_blobs(world, chain.genesis_hash()):
-        until(lambda: count_misses() > MISSES_AT_ONCE / len(HOMES))  # its first burst is over
+        until(lambda: count_misses() > MISSES_AT_ONCE + SEARCHES_PER_PEER)  # its first burst is over
         before = count_misses()
         flooded = median(time_transfer(world) for _ in range(9))
         assert count_misses() > before

@@ -11,10 +11,11 @@ import trio
 from trio.testing import MockClock
 
 from solvent.chain.network.messages import BLOB_SIZE, BLOB_UNITS, BlobUnit, BlobUnitsRequest, encode_message
+from solvent.node.blobs import search
 from solvent.node.blobs.errors import BlobError, BlobMissing
 from solvent.node.blobs.fetch import ASK_SECONDS, ask_size, request_units
 from solvent.node.blobs.rates import SAVED_SECONDS
-from solvent.node.blobs.search import ANSWER_SECONDS, MISSES_PER_SECOND, SEARCHES_PER_PEER
+from solvent.node.blobs.search import ANSWER_SECONDS, SEARCHES_PER_PEER
 from solvent.node.blobs.server import STREAMS_PER_PEER
 from solvent.node.blobs.units import UNIT_BYTES
 from solvent.node.config import RELAY_BANDWIDTH
@@ -254,11 +255,12 @@ async def test_a_requester_that_does_not_read_keeps_nobody_from_the_holder(
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("limit", ["MISSES", "WASTED"])
 async def test_a_peer_that_asks_for_missing_blobs_without_end_slows_nobody_else(
-    tmp_path: Path, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
+    limit: str, tmp_path: Path, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    misses_at_once = 100
-    monkeypatch.setattr("solvent.node.blobs.search.MISSES_AT_ONCE", misses_at_once)
+    burst = 20
+    monkeypatch.setattr(search, f"{limit}_AT_ONCE", burst)
     async with star(tmp_path, 6) as (relay, holder, asker, flooder, *_), trio.open_nursery() as nursery:
         roots = (number.to_bytes(32) for number in range(10**9))
 
@@ -275,7 +277,8 @@ async def test_a_peer_that_asks_for_missing_blobs_without_end_slows_nobody_else(
         for second in range(1, 4):
             await trio.sleep_until(began + second)
             assert await time_download(asker, put(holder.store, content(3, salt=second))) < alone + 0.06
-        allowed = misses_at_once + MISSES_PER_SECOND * (trio.current_time() - began)
-        assert 0 < holder.store.wanted.count <= allowed / 5 + SEARCHES_PER_PEER
+        allowed = burst + getattr(search, f"{limit}_PER_SECOND") * (trio.current_time() - began)
+        cost_of_a_search = 1 if limit == "MISSES" else 5
+        assert 0 < holder.store.wanted.count <= allowed / cost_of_a_search + SEARCHES_PER_PEER
         assert relay.exchange.relay_counts.refused > 0
         nursery.cancel_scope.cancel()
