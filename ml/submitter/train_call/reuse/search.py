@@ -43,6 +43,7 @@ QUESTIONS = {
     ),
 }
 """The message of each rule that asks."""
+OWN_DRAWS = ". If the script draws or splits its data at random, set the seed {seed} to resume that training instead"
 
 
 def identify_training(
@@ -129,6 +130,9 @@ class RequestedTraining:
         if decision.rule.action == "ask":
             (task,) = decision.tasks
             question = QUESTIONS[decision.rule]
+            seed = task.fingerprint.seed
+            if decision.rule is Rule.NAME_TAKEN and self.has_adopted_seed and seed is not None:
+                question += OWN_DRAWS.format(seed=seed)
             raise InvalidRequest(question.format(ours=self.name, theirs=task.note.name, task=task.task_id.hex()))
 
     def _list_candidates(self) -> Iterator[EarlierTask]:

@@ -113,6 +113,21 @@ def test_a_name_resumes_uploaded_weights_under_a_fresh_seed_and_a_new_name_train
     assert len(notebook.tasks) == 2
 
 
+@pytest.mark.thorough
+def test_a_named_script_that_draws_its_own_data_is_told_the_seed_that_resumes_it(notebook: Notebook) -> None:
+    def script(seed: int) -> str:
+        named_seeds._HELD.clear()  # as in a new process
+        model = build(seed)
+        rows = torch.randperm(16)[:12]
+        return train(notebook, model, (X[rows], Y[rows]), name="split")
+
+    first = script(1)
+    with pytest.raises(InvalidRequest, match="set the seed 1 to resume"):
+        script(2)
+    assert script(1) == first
+    assert len(notebook.tasks) == 1
+
+
 def train_loop(notebook: Notebook, seeds: list[int], name: str = "mine") -> list[str]:
     """Run a script that sets one of the ``seeds`` before each call."""
     named_seeds._HELD.clear()  # as in a new process
