@@ -198,7 +198,9 @@ def test_a_schedule_that_began_with_the_padded_program_continues_with_it(
     assert unpadded.record.train != padded.record.train
     with (
         mock.patch.object(continued_format, "compare_formats", return_value=["config.json"]),
-        mock.patch.object(continued_format, "_read_stamps", side_effect=[{"config.json": "1"}, {"config.json": "2"}]),
+        mock.patch.object(
+            continued_format, "_read_library_versions", side_effect=[{"config.json": "1"}, {"config.json": "2"}]
+        ),
     ):
         # It is the same training, and a newer library has written the files.
         assert not continued_format.list_outdated_files(notebook.me.client, unpadded, first)

@@ -23,7 +23,7 @@ from solvent.bench.market.adversary_cases import (
     Case,
     Setting,
 )
-from solvent.bench.market.adversary_scenarios import Outcome, SharedSetup, play, prepare
+from solvent.bench.market.adversary_scenarios import ScenarioResult, SharedSetup, play, prepare
 from solvent.ml.adversaries.strategies import HONEST, SENTENCES, SOLVER, STAGES, VERIFIER, WHISTLEBLOWER
 from solvent.runtime.parameters import TOKEN
 
@@ -38,14 +38,14 @@ class ScenarioCache:
     def __init__(self, folder: Path) -> None:
         self.folder = folder
         self._stages: dict[Setting, SharedSetup] = {}
-        self._outcomes: dict[Case, Outcome] = {}
+        self._outcomes: dict[Case, ScenarioResult] = {}
 
     def stage(self, case: Case) -> SharedSetup:
         if case.setting not in self._stages:
             self._stages[case.setting] = prepare(self.folder / str(len(self._stages)), case.setting)
         return self._stages[case.setting]
 
-    def outcome_of(self, case: Case) -> Outcome:
+    def outcome_of(self, case: Case) -> ScenarioResult:
         if case not in self._outcomes:
             self._outcomes[case] = play(self.stage(case), case)
         return self._outcomes[case]
@@ -56,7 +56,7 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> ScenarioCache:
     return ScenarioCache(tmp_path_factory.mktemp("adversaries"))
 
 
-def require_fair_outcome(stage: SharedSetup, outcome: Outcome) -> None:
+def require_fair_outcome(stage: SharedSetup, outcome: ScenarioResult) -> None:
     """The task is settled, the adversary is poorer than by honest play, and every honest party is whole."""
     assert outcome.status == "settled"
     assert outcome.loss > 0
