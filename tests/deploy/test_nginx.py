@@ -89,7 +89,6 @@ def test_a_client_trusts_the_systems_authorities_unless_a_variable_names_others(
         call_and_subscribe()
 
 
-@pytest.mark.thorough
 def test_a_client_trusts_the_authorities_of_both_variables(
     public: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
