@@ -168,6 +168,14 @@ class MemoryChain(Books):
         self.refused.append(sent._replace(fee=0))
         return self.refused[-1]
 
+    def fill(self) -> None:
+        """Use up the open block's ordinary share, as calls with higher tips would. Nobody pays for that."""
+        ctx = self._ctx
+        weight_limit, _ = self.rules.module("validity").class_limits(ctx.state, operational=False)
+        unused = max(weight_limit - ctx.normal_weight, 0)
+        ctx.weight += unused
+        ctx.normal_weight += unused
+
     @contextmanager
     def undone(self, condition: Callable[[], bool] = lambda: True) -> Iterator[None]:
         """Take the calls sent meanwhile out of the open block again, if ``condition`` holds at the end."""

@@ -65,6 +65,8 @@ class PalletMarket(Market):
     ) -> None:
         """See `Rules.genesis`. ``seed`` decides every beacon."""
         self.rules = rules
+        self.is_congested = False
+        """Whether blocks have room only for the ``first`` calls of `step`, submitted tasks, and operational calls."""
         self.names = {account(name): name for name in (*VALIDATORS, *balances)}
         self._open(MemoryChain(rules, rules.genesis(preset, balances, faster, parameters), seed))
         if hasattr(rules.blobs, "ReportMissing"):  # in this version, validators hold demanded states
@@ -285,6 +287,8 @@ class PalletMarket(Market):
         with self.chain.block():
             for act in (*first, *queued):
                 self.chain.send(*act)
+            if self.is_congested:
+                self.chain.fill()
             for player in self._present():
                 if player.is_busy or player.retries:
                     player.turn()
