@@ -13,7 +13,9 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, offences, randomness, session, staking, system
 from solvent.runtime.pallets.session.members import commit_members
 from solvent.runtime.pallets.session.rotation import begin_block
+from solvent.runtime.pallets.staking.presence import note_next_turn, record_presence, seat_members
 from solvent.runtime.pallets.staking.rewards import AUTHORS, pay_rewards
+from solvent.runtime.pallets.staking.storage import Turn
 from solvent.runtime.parameters import MAINNET, TOKEN
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
@@ -36,11 +38,14 @@ def consensus(world: World) -> Iterator[Case]:
     yield Case("randomness.gather", gather)
     yield from keys_and_stakes(world)
     yield from equivocations(world)
+    yield from presence(world)
     yield Case("staking.elect.candidate", elect, repeats=CANDIDATES)
     world.write(put_authors)
     yield Case("staking.reward.author", reward, repeats=MEMBERS)
     world.write(lambda state: session.ELECTED.put(state, True))
     yield Case("session.rotate.member", rotate, repeats=MEMBERS)
+    world.write(replace_members)
+    yield Case("staking.presence.member", lambda ctx: seat_members(ctx.state), repeats=MEMBERS)
 
 
 def validator(number: int) -> bytes:
@@ -80,6 +85,7 @@ def put_sessions(state: State) -> None:
     session.QUEUED.put(state, members(MEMBERS, MEMBERS))
     session.SLOT.put(state, CURRENT_SESSION * LIMITS.epoch_slots)
     session.CHANGED.put(state, 1)
+    seat_members(state)
 
 
 def keys_and_stakes(world: World) -> Iterator[Case]:
@@ -134,6 +140,37 @@ def gather(ctx: Context) -> None:
     """Run the first block of a session."""
     ctx.output = OUTPUT
     randomness.gather(ctx)
+
+
+def presence(world: World) -> Iterator[Case]:
+    """Yield the cases of a member's report and of its block, when every seat has expired."""
+    world.write(expire_seats)
+    yield Case("staking.report_presence", call(public_key(secret_key_of(MEMBERS - 1)), staking.ReportPresence()))
+    yield Case("staking.presence.block", follow_missed_turn)
+
+
+def expire_seats(state: State) -> None:
+    """Let all seats expire. Just enough other candidates are left to fill the set, and the rest are absent."""
+    for number in range(CANDIDATES):
+        staking.PRESENCE.put(state, validator(number), staking.Presence(1, 1, 1, 10**6 + number, 10**6))
+    for number in range(MEMBERS + MEMBERS // 3, CANDIDATES):
+        staking.ABSENT.put(state, validator(number), staking.Absence(ERA, number))
+    staking.NEXT_TURN.put(state, Turn(session.SLOT.get(state) + 1, validator(0)))
+
+
+def follow_missed_turn(ctx: Context) -> None:
+    """Run both hooks of presence in the last slot of a session."""
+    ctx.slot = (CURRENT_SESSION + 1) * LIMITS.epoch_slots - 1
+    ctx.author = validator(1)
+    record_presence(ctx)
+    note_next_turn(ctx)
+    assert staking.NEXT_TURN.get(ctx.state) is not None
+
+
+def replace_members(state: State) -> None:
+    """Replace all members, of which none is still a candidate."""
+    session.MEMBERS.put(state, members(MEMBERS, MEMBERS))
+    staking.CANDIDATES.put(state, tuple(map(validator, range(MEMBERS, MEMBERS + CANDIDATES))))
 
 
 def elect(ctx: Context) -> None:

@@ -31,7 +31,7 @@ Start at `rotation.begin_block`. `storage` has the declarations, `calls` manages
 from solvent.runtime.pallets.session.calls import PurgeKeys, SetKeys, possession_message
 from solvent.runtime.pallets.session.members import (
     announce, authorities_for, authorities_of, build_ownership, current, disable, epoch_of, has_begun, is_current,
-    is_election_due, is_punishable, key_at, may_change, punishable_slots, require_sessions, upcoming,
+    is_election_due, is_punishable, key_at, may_change, members_for, punishable_slots, require_sessions, upcoming,
     validate_ownership,
 )
 from solvent.runtime.pallets.session.readiness import (

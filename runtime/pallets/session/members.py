@@ -69,9 +69,14 @@ def is_current(state: State, slot: int) -> bool:
     return epoch_of(state, slot) <= current(state).epoch
 
 
+def members_for(state: State, slot: int) -> tuple[Member, ...]:
+    """Return the members for a block in ``slot`` on top of this state, even after skipped epochs."""
+    return MEMBERS.get(state) if is_current(state, slot) else upcoming(state)
+
+
 def authorities_for(state: State, slot: int) -> tuple[Authority, ...]:
     """Return the authorities for a block in ``slot`` on top of this state, even after skipped epochs."""
-    return authorities_of(MEMBERS.get(state) if is_current(state, slot) else upcoming(state))
+    return authorities_of(members_for(state, slot))
 
 
 def authorities_of(members: Sequence[Member]) -> tuple[Authority, ...]:

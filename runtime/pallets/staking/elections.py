@@ -6,6 +6,7 @@ from typing import Any
 
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, session, system
+from solvent.runtime.pallets.staking.presence import is_absent, mark_absent
 from solvent.runtime.pallets.staking.stakes import candidate_stakes, elect, stake_of
 from solvent.runtime.pallets.staking.storage import CANDIDATES, LEDGERS, PALLET, REASON, Elected, Ledger, parameters
 from solvent.runtime.state import State
@@ -27,7 +28,9 @@ def hold_election(ctx: Context) -> None:
             stakes.append((account, stake))
             keys[account] = key
     ctx.consume(CALLS["staking.elect.candidate"] * len(CANDIDATES.get(state)))
-    winners = elect(stakes, parameters(state).maximum_validators)
+    mark_absent(ctx, standing=keys)
+    present = [(account, stake) for account, stake in stakes if not is_absent(state, account)]
+    winners = elect(present, parameters(state).maximum_validators)
     if not winners:
         return
     amounts = dict(stakes)

@@ -37,12 +37,53 @@ class Ledger(Record):
     """The units that slashes have taken so far."""
 
 
+class Presence(Record):
+    """When a validator was last seen, and how many of its due blocks it has authored since it was first seated."""
+
+    seen_block: U63
+    """The height of its last block or `report_presence`; 0 if there was none."""
+    seen_slot: U63
+    """The slot of that block; 0 if there was none."""
+    expires: U63
+    """While it is a member, the clock height from which an election may mark it as absent."""
+    due: U63
+    """The slots right after a block in which it was the secondary author, and which no other author filled."""
+    authored: U63
+    """The slots of ``due`` that it filled."""
+
+
+class Absence(Record):
+    """The removal of a silent validator from the set."""
+
+    era: U63
+    """The era whose election first skipped it."""
+    weight: U63
+    """The weight that it had in that era."""
+
+
+class Turn(Record):
+    """A slot in which a member's block is due."""
+
+    slot: U63
+    """The slot's number."""
+    account: AccountId
+    """Its secondary author."""
+
+
 # --- storage
 
 LEDGERS: Map[bytes, Ledger] = PALLET.map("ledgers", AccountId, Ledger)
 """Account -> its stake."""
 CANDIDATES: Value[tuple[bytes, ...]] = PALLET.value("candidates", tuple[AccountId, ...], ())
 """The accounts that stand for election."""
+PRESENCE: Map[bytes, Presence] = PALLET.map("presence", AccountId, Presence)
+"""Member, or candidate that has been one -> its presence."""
+ABSENT: Map[bytes, Absence] = PALLET.map("absent", AccountId, Absence)
+"""The candidates that elections skip until their nodes report back."""
+SEATED: Value[tuple[bytes, ...]] = PALLET.value("seated", tuple[AccountId, ...], ())
+"""The members' accounts. When the set changes, they tell who is new and who has left."""
+NEXT_TURN: Value[Turn | None] = PALLET.value("next_turn", Turn | None, None)
+"""The turn after the last block; none while finality lags."""
 
 # --- events
 
@@ -171,6 +212,11 @@ class NotValidating(DispatchError):
 @PALLET.error
 class StakesTooLarge(DispatchError):
     """The candidate list is full, and no candidate has a smaller stake."""
+
+
+@PALLET.error
+class NoReportDue(DispatchError):
+    """The signer is not the session key of a validator that is absent, or whose seat expires soon."""
 
 
 # --- what every part of staking reads
