@@ -15,7 +15,7 @@ from solvent.runtime.pallets import balances, caps, proxy
 from solvent.runtime.pallets.workers.bonds import can_owe, spendable_at_work
 from solvent.runtime.state import State
 
-SUBJECT_FIELDS = ("task", "segment", "verifier", "dispute", "number", "placement", "item", "chunk", "key")
+SUBJECT_FIELDS = ("task", "segment", "verifier", "dispute", "number", "placement", "item", "chunk", "key", "role")
 """The arguments that say which duty a call is for. All others say how it is fulfilled."""
 
 

@@ -406,6 +406,8 @@ export interface CallTypes {
   "session.set_keys": { key: AccountId; possession: Bytes };
   /** Remove the caller's session keys. */
   "session.purge_keys": {};
+  /** Keep or regain a validator's seat. Its node sends this by itself, signed with the session key. */
+  "staking.report_presence": {};
   /**
    * Bond `amount` units as a first stake.
    * - `amount`: The units to bond: at least the minimum stake.
@@ -478,6 +480,11 @@ export interface CallTypes {
    * - `speed`: The speed that it promises on a job, in gas per block.
    */
   "workers.set_terms": { role: string; maximum_stake: Integer; private: boolean; longest_window: Integer; speed: Integer };
+  /**
+   * Show that this worker still runs in `role`.
+   * - `role`: `solver` or `verifier`.
+   */
+  "workers.renew": { role: string };
   /**
    * Offer to work in `role` with a bond; `price` is for a unit of gas, `capacity` the jobs held at once.
    * - `role`: `solver` or `verifier`.

@@ -24,6 +24,7 @@ export const CALLS = {
   "balances.transfer_all": {"name": "Record", "tag": "TransferAll", "fields": [{"name": "to", "type": {"name": "AccountId"}}, {"name": "keep_alive", "type": {"name": "Bool"}}]},
   "session.set_keys": {"name": "Record", "tag": "SetKeys", "fields": [{"name": "key", "type": {"name": "AccountId"}}, {"name": "possession", "type": {"name": "Signature"}}]},
   "session.purge_keys": {"name": "Record", "tag": "PurgeKeys", "fields": []},
+  "staking.report_presence": {"name": "Record", "tag": "ReportPresence", "fields": []},
   "staking.bond": {"name": "Record", "tag": "Bond", "fields": [{"name": "amount", "type": {"name": "U63"}}]},
   "staking.bond_more": {"name": "Record", "tag": "BondMore", "fields": [{"name": "amount", "type": {"name": "U63"}}]},
   "staking.unbond": {"name": "Record", "tag": "Unbond", "fields": [{"name": "amount", "type": {"name": "U63"}}]},
@@ -38,6 +39,7 @@ export const CALLS = {
   "blobs.challenge_chunk": {"name": "Record", "tag": "ChallengeChunk", "fields": [{"name": "placement", "type": {"name": "Hash"}}, {"name": "holder", "type": {"name": "AccountId"}}, {"name": "item", "type": {"name": "U32"}}, {"name": "chunk", "type": {"name": "U63"}}]},
   "blobs.post_chunk": {"name": "Record", "tag": "PostChunk", "fields": [{"name": "placement", "type": {"name": "Hash"}}, {"name": "item", "type": {"name": "U32"}}, {"name": "chunk", "type": {"name": "U63"}}, {"name": "data", "type": {"name": "Bytes"}}, {"name": "path", "type": {"name": "List", "items": [{"name": "Hash"}]}}]},
   "workers.set_terms": {"name": "Record", "tag": "SetTerms", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "maximum_stake", "type": {"name": "U63"}}, {"name": "private", "type": {"name": "Bool"}}, {"name": "longest_window", "type": {"name": "U63"}}, {"name": "speed", "type": {"name": "U63"}}]},
+  "workers.renew": {"name": "Record", "tag": "Renew", "fields": [{"name": "role", "type": {"name": "Text"}}]},
   "workers.register": {"name": "Record", "tag": "Register", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "bond", "type": {"name": "U63"}}, {"name": "price", "type": {"name": "U63"}}, {"name": "capacity", "type": {"name": "U32"}}]},
   "workers.set_ask": {"name": "Record", "tag": "SetAsk", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "price", "type": {"name": "U63"}}, {"name": "capacity", "type": {"name": "U32"}}]},
   "workers.declare": {"name": "Record", "tag": "Declare", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "rules", "type": {"name": "U32"}}]},
@@ -115,9 +117,12 @@ export const CALLS = {
 
 /** The calls that can be operational or free. They must work without a free balance, so they get no random tip. */
 export const DUTIES = {
+  "staking.report_presence": true,
   "blobs.report_missing": true,
   "blobs.sign_receipt": true,
   "blobs.post_chunk": true,
+  "workers.renew": true,
+  "workers.set_ask": true,
   "tasks.accept": true,
   "tasks.decline": true,
   "proofs.register": true,

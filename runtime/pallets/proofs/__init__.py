@@ -24,6 +24,7 @@ item                                           holds
 `SETTLEMENTS`, `SETTLEMENT_HASHES`, `RESULTS`  the records of settled tasks
 `ORIGINS`, `FOOTINGS`                          which tasks a task starts from, and whether they settled
 `APPOINTMENTS`, `SEARCHES`, `REVELATIONS`      deadline queues
+`SILENCE_CHECKS`                               when to look whether a verifier has fallen silent
 =============================================  ============================================================
 
 Calls
@@ -57,6 +58,7 @@ opened                               accusing   `reports.submit` fails a segment
 opened, failed, disputing, accusing  confirmed  the solver loses to this verifier
 drawn                                replaced   `decline`; no fine
 drawn, opened, called, failed        replaced   the verifier misses its deadline; see below
+opened                               replaced   it falls silent, and another can audit (`silence`)
 disputing                            replaced   it loses its dispute, and is slashed
 any with a report, witness or pass   replaced   that is refuted or not defended, and it is slashed
 any with a passing verdict           voided     the proof is voided over a segment that it passed
@@ -177,6 +179,7 @@ from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, Loss, LossKey, 
 from solvent.runtime.pallets.proofs.pools import MILESTONES, POOLS, SHORTAGES, DrawnPool, Shortage
 from solvent.runtime.pallets.proofs.sampling import OpenSample, SegmentWitness, TakeShare, is_share_offered
 from solvent.runtime.pallets.proofs.shares import checked_segments, list_open_shares, list_shares
+from solvent.runtime.pallets.proofs.silence import replace_silent_verifiers
 from solvent.runtime.pallets.proofs.storage import (
     APPOINTMENTS, AUDITS, DISPUTES, PALLET, PROOFS, RESULTS, REVELATIONS, AlreadyDisputed, Appointment, Audit,
     AuditStatus, BadVerdict, Board, BoardPhase, CommitFirst, DisputeKey, NoProof, NotHeardYet, NotTheVerifier, Proof,

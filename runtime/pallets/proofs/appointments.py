@@ -26,6 +26,7 @@ from solvent.runtime.pallets.proofs.board import (
     refresh_status,
     replace_verifier,
     search_blocks,
+    watch_verifier,
 )
 from solvent.runtime.pallets.proofs.draw import draw_segments
 from solvent.runtime.pallets.proofs.events import AuditOpened, SearchEnded, VerifierDrawn, WitnessCalled
@@ -91,11 +92,7 @@ def process_appointments(ctx: Context) -> None:
         if beacon_block is not None and ctx.clock < system.beacon_due(ctx.state, beacon_block):
             APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, beacon_block), appointment)
             continue
-        if beacon_block is None:
-            active_audits = sum(audit.status != REPLACED for audit in board.audits)
-            ctx.consume(CALLS["proofs.deadline"] + CALLS["proofs.deadline_audit"] * active_audits)
-        else:
-            ctx.consume(CALLS["proofs.beacon"])
+        ctx.consume(weigh_deadline(board) if beacon_block is None else CALLS["proofs.beacon"])
         task = tasks.require_task(ctx.state, appointment.task)
         if appointment.status == SEARCHING:
             _search(ctx, appointment, task, board, market)
@@ -105,6 +102,15 @@ def process_appointments(ctx: Context) -> None:
             _on_window_deadline(ctx, appointment.task, task, board)
         else:
             _on_audit_deadline(ctx, appointment, task, board, market)
+
+
+def weigh_deadline(board: Board) -> int:
+    """Return the nanoseconds of enforcing a deadline on this board."""
+    return CALLS["proofs.deadline"] + CALLS["proofs.deadline_audit"] * _count_active(board)
+
+
+def _count_active(board: Board) -> int:
+    return sum(audit.status != REPLACED for audit in board.audits)
 
 
 def _is_current(ctx: Context, appointment: Appointment, board: Board) -> bool:
@@ -173,6 +179,7 @@ def _open_audit(ctx: Context, appointment: Appointment, task: Task, board: Board
     put_audit(
         ctx, appointment.task, board, appointment.place, replace(audit, status=OPENED, beacon=beacon, deadline=deadline)
     )
+    watch_verifier(ctx, appointment.task, audit.verifier)
     ctx.deposit(AuditOpened(task=appointment.task, verifier=audit.verifier, beacon=beacon, deadline=deadline))
 
 
@@ -205,21 +212,19 @@ def _search(ctx: Context, appointment: Appointment, task: Task, board: Board, ma
     # The beacon is public before it is final. Whoever knew the order then could make just those verifiers busy that
     # come before an accomplice, or cause a wait to get another draw.
     randomness = beacon + ctx.output
-    verifiers = _find_verifiers(ctx, appointment.task, task, board)
-    drawn_before = [audit.verifier for audit in board.audits]
-    replaced = [audit.verifier for audit in board.audits if audit.status == REPLACED]
-    pool = verifiers.pool(randomness, drawn_before, replaced)
+    verifiers = find_verifiers(ctx, appointment.task, task, board)
+    pool = count_pool(verifiers, board, randomness)
     options = tasks.options_of(ctx.state, appointment.task)
     if count_missing(task, board, options):
-        shortage = apply_wait(ctx, appointment.task, task, pool)
+        shortage = apply_wait(ctx, appointment.task, task, pool, verifiers.required_stake(pool))
         if shortage is not None:
             _wait_for_pool(ctx, appointment, board, shortage, market)
             return
     board_before_draw = board
     board = _draw_verifiers(ctx, appointment.task, task, board, verifiers, randomness)
     # A share that a draw leaves open goes to one of those who were drawn earlier.
-    may_be_taken = options.full_audit and len(replaced) < len(drawn_before) and count_missing(task, board, options)
-    if len(board.audits) > len(drawn_before) or may_be_taken:
+    may_be_taken = options.full_audit and _count_active(board_before_draw) and count_missing(task, board, options)
+    if len(board.audits) > len(board_before_draw.audits) or may_be_taken:
         note_pool(ctx.state, appointment.task, board_before_draw, pool)
     task = refresh_status(ctx, task, board)
 
@@ -265,7 +270,7 @@ def compute_jackpot(state: State, fee: int) -> int:
     return offered_jackpot(fee, spare, workers.parameters(state))
 
 
-def _find_verifiers(ctx: Context, task_id: bytes, task: Task, board: Board) -> tasks.Candidates:
+def find_verifiers(ctx: Context, task_id: bytes, task: Task, board: Board) -> tasks.Candidates:
     """Return the candidates for an audit: verifiers that have no other role on the task.
 
     After half of the search, or after the wait for a pool, those that cannot lock the full stake qualify too, since any
@@ -279,6 +284,13 @@ def _find_verifiers(ctx: Context, task_id: bytes, task: Task, board: Board) -> t
         barred.append(task.submitter)
     minimum_lock = lock.total if is_early else min(lock.total, market.minimum_bond)
     return tasks.Candidates(ctx, task, workers.VERIFIER, board.since, lock, barred, minimum_lock)
+
+
+def count_pool(verifiers: tasks.Candidates, board: Board, randomness: bytes) -> tasks.Pool:
+    """Return a proof's pool, with the verifiers that are on its board."""
+    drawn = [audit.verifier for audit in board.audits]
+    replaced = [audit.verifier for audit in board.audits if audit.status == REPLACED]
+    return verifiers.pool(randomness, drawn, replaced)
 
 
 def _draw_verifiers(

@@ -39,6 +39,7 @@ from solvent.runtime.pallets.proofs.storage import (
     REVEALING,
     REVELATIONS,
     SEARCHING,
+    SILENCE_CHECKS,
     UNDECIDED,
     VOID,
     WINDOW,
@@ -54,6 +55,7 @@ from solvent.runtime.pallets.proofs.witness import witnessed_gas
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import EXPOSE, OPEN_BET
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.state import Map, State
 from solvent.runtime.weights import CALLS
 
@@ -156,6 +158,12 @@ def put_audit(ctx: Context, name: bytes, board: Board, place: int, audit: Audit)
             ctx.state, audit.deadline, Appointment(task=name, attempt=board.attempt, place=place, status=audit.status)
         )
     return changed
+
+
+def watch_verifier(ctx: Context, name: bytes, verifier: bytes) -> None:
+    """Watch a verifier that begins to replay (`silence`)."""
+    patience = workers.parameters(ctx.state).verdict_blocks
+    presence.start_watch(ctx, SILENCE_CHECKS, verifier, workers.VERIFIER, name, patience)
 
 
 def refresh_status(ctx: Context, task: Task, board: Board) -> Task:

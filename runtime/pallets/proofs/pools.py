@@ -2,7 +2,8 @@
 
 While the pool is below the task's ``pool_stake``, nobody is drawn. The wait ends after ``pool_blocks``: the solver has
 done its work, and a submitter whose own verifiers leave must not get it for free. Whoever is there is then drawn, since
-any audit is better than none, and the record says so.
+any audit is better than none, and the record says so. Nor does a proof wait for verifiers that have lapsed since the
+submission (`tasks.pool.compute_required_stake`). The record counts them as paused, and keeps the full requirement.
 
 A wait discards a draw that its block's author knows already. So an author that can cause one can have the draw
 repeated, and only stake may decide about it: under a least *number* of verifiers, the smallest bond could.
@@ -33,7 +34,7 @@ class DrawnPool(Record):
     required: U63
     """The task's ``pool_stake``, in units."""
     waited_out: bool
-    """Whether a draw went ahead with less than that, because the wait had run out."""
+    """Whether a draw went ahead with less than that, because the wait had run out or verifiers had lapsed."""
     replaced: U32 = 0
     """How many drawn verifiers declined, missed a deadline or were refuted; set when the task settles. Each gives a
     cheat's accomplices another draw, which the pool's share hardly shows."""
@@ -69,8 +70,8 @@ def is_wait_over(ctx: Context, task_id: bytes) -> bool:
     return shortage is not None and ctx.clock >= shortage.until
 
 
-def apply_wait(ctx: Context, task_id: bytes, task: Task, pool: Pool) -> Shortage | None:
-    """Begin, continue or end a proof's wait. Return None if it may draw from this pool now.
+def apply_wait(ctx: Context, task_id: bytes, task: Task, pool: Pool, required: int) -> Shortage | None:
+    """Begin, continue or end a proof's wait for the ``required`` stake. Return None if it may draw from this pool now.
 
     A wait ends at one and a half times the required stake, and only the next beacon draws. Otherwise a small stake
     could step out of a pool that barely suffices, whenever it dislikes a beacon.
@@ -79,7 +80,6 @@ def apply_wait(ctx: Context, task_id: bytes, task: Task, pool: Pool) -> Shortage
         return None
     earlier = SHORTAGES.get(ctx.state, task_id)
     was_waiting = earlier is not None and earlier.is_waiting
-    required = tasks.requirements_of(ctx.state, task_id).pool_stake
     stake = count_towards_floor(pool)
     needed = _resuming_stake(required) if was_waiting else required
     is_waiting = stake < needed

@@ -14,6 +14,7 @@ from solvent.runtime.pallets.proofs.board import (
     put_audit,
     require_audit,
     start_search,
+    watch_verifier,
     weigh_share,
 )
 from solvent.runtime.pallets.proofs.events import AuditOpened, WitnessOpened
@@ -137,4 +138,5 @@ def take_share(ctx: Context, origin: AccountId, args: TakeShare) -> None:
     required = tuple(sorted((*audit.required, *shares[0])))
     unsealed = replace(audit, forcing=args.forcing, seals=(), decider=b"", witness=b"", jackpot=0, proven=False)
     put_audit(ctx, args.task, board, index, replace(unsealed, status=OPENED, required=required, deadline=deadline))
+    watch_verifier(ctx, args.task, origin)
     ctx.deposit(AuditOpened(task=args.task, verifier=origin, beacon=audit.beacon, deadline=deadline))

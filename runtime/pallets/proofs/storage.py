@@ -8,6 +8,7 @@ from solvent.runtime.codec import U32, U63, AccountId, Hash, Record
 from solvent.runtime.deadlines import DeadlineQueue
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Pallet
+from solvent.runtime.pallets.workers.presence import SilenceCheck
 from solvent.runtime.state import Map
 
 PALLET = Pallet("proofs")
@@ -268,6 +269,8 @@ APPOINTMENTS: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "appointments",
 """The deadlines of audits and boards, which `process_appointments` handles."""
 SEARCHES: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "searches", Appointment)
 """Repeated draws of verifiers. They have their own queue, so that proofs which find none delay no others."""
+SILENCE_CHECKS: DeadlineQueue[SilenceCheck] = DeadlineQueue(PALLET, "silence_checks", SilenceCheck)
+"""The verifiers that `silence` looks at."""
 REVELATIONS: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "revelations", Appointment)
 """Boards that the jackpot pallet must look at: their windows have ended, or they are over."""
 

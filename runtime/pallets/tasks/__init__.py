@@ -12,9 +12,11 @@ Storage
 - By program root: the `PROGRAMS` that tasks run, their `DISTINCT` nodes, `RECOMPUTATION` time and number of `USES`.
 - The roots of the programs that are derived for a tolerant task: `AUDIT_PROGRAMS` and `DERIVED`.
 - `DRAWABLE`: the waiting tasks whose beacon is fixed.
-- Fixed at submission: `OPTIONS`, `REQUIREMENTS`, `STARTS`, `NEEDS`, `FOOTPRINTS`, `RESERVES` and `TERMS`.
+- Fixed at submission: `OPTIONS`, `REQUIREMENTS`, `REQUIRED_AT`, `STARTS`, `NEEDS`, `FOOTPRINTS`, `RESERVES` and
+  `TERMS`.
 - For clients and workers only: `NAMES`, `LOCATIONS`, `PROGRESS` and `CURVES`.
-- Queues: `LOOKS` and `RETRIES` of waiting tasks, `TURNS` of draws and deadlines, and `ENDED` of tasks to prune.
+- Queues: `LOOKS` and `RETRIES` of waiting tasks, `TURNS` of draws and deadlines, `SILENCE_CHECKS` of solvers, and
+  `ENDED` of tasks to prune.
 - History: the `EDITION` of the market parameters and the `FORMER` ones, the block after which the chain was `UPGRADED`
   to runtime version 4, and the sweep over the `OLD` tasks of version 1.
 
@@ -42,6 +44,7 @@ assigned            training   the solver accepts                               
 assigned            cancelled  the submitter cancels, and compensates the solver         `calls.cancel`
 assigned            pooled     the solver declines                                       `lifecycle.pass_on`
 assigned, training  pooled     the solver misses its deadline                            `assignment.process_turns`
+training            pooled     the solver falls silent, and another can take over        `silence`
 training            proved     the solver registers its proof                            proofs pallet
 proved              auditing   a verifier is drawn                                       proofs pallet
 proved, auditing    disputed   a claim is contested; back again when none is             proofs pallet

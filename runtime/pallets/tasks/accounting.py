@@ -35,7 +35,7 @@ from solvent.runtime.pallets.tasks.storage import (
 )
 from solvent.runtime.pallets.tasks.terms import terms_of
 from solvent.runtime.pallets.workers import consent
-from solvent.runtime.pallets.workers.bonds import change_weight, put_worker, spendable_at_work
+from solvent.runtime.pallets.workers.bonds import spendable_at_work
 from solvent.runtime.state import State
 
 UPGRADED = PALLET.value("upgraded", U63, 0)
@@ -148,7 +148,7 @@ def fine_worker(
     fine = min(max(parts_of(fee, parts), least_fine), fee)
     task, taken, _ = _take(ctx, task, who, fine, (), refund)
     if is_absent:
-        _pause(ctx, who, _role_of(task, who))
+        consent.pause(ctx, who, _role_of(task, who))
     return task, taken
 
 
@@ -168,16 +168,6 @@ def _fee_at_risk(state: State, task: Task, who: bytes, is_absent: bool) -> int:
         # A late search draws verifiers that cannot lock the full stake, for a fee of the submitter's choice.
         return min(fee, workers.locked(state, who, task_id) * PARTS // terms_of(state, task_id).verifier_lock)
     return fee
-
-
-def _pause(ctx: Context, who: bytes, role: str) -> None:
-    """Pause an absent worker's ask, so that an outage costs it no further jobs, if its release can resume."""
-    worker = workers.require_worker(ctx.state, who, role)
-    if worker.capacity and consent.can_resume(ctx.state, who, role):
-        ctx.consume(change_weight(ctx.state, role))
-        put_worker(ctx.state, replace(worker, capacity=0))
-        consent.PAUSED.put(ctx.state, (who, role), ctx.number)
-        ctx.deposit(workers.AskChanged(account=who, role=role, price=worker.price, capacity=0))
 
 
 def slash_worker(

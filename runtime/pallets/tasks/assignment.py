@@ -105,7 +105,7 @@ def process_turns(ctx: Context) -> None:
         if task.status == ASSIGNED:
             _on_acceptance_missed(ctx, item.task, task, market)
         elif task.status == TRAINING:
-            _on_training_missed(ctx, item.task, task, market)
+            on_training_missed(ctx, item.task, task, TRAIN.missed)
     weight_left = market.deadline_weight - (ctx.weight - weight_before)
     if weight_left > 0:
         _retry(ctx, market, weight_left)
@@ -123,11 +123,12 @@ def _on_acceptance_missed(ctx: Context, task_id: bytes, task: Task, market: Mark
         drop_solver(ctx, task, ACCEPT_TASK.missed)
 
 
-def _on_training_missed(ctx: Context, task_id: bytes, task: Task, market: MarketParameters) -> None:
-    """Fine and drop a solver that registered no proof in time."""
+def on_training_missed(ctx: Context, task_id: bytes, task: Task, reason: str) -> None:
+    """Fine and drop a solver that registered no proof in time, or fell silent."""
+    market = workers.parameters(ctx.state)
     task, fine = fine_worker(ctx, task, task.solver, TRAIN.parts(market), repays=True)
     ctx.deposit(TrainingMissed(task=task_id, solver=task.solver, penalty=fine))
-    drop_solver(ctx, task, TRAIN.missed)
+    drop_solver(ctx, task, reason)
 
 
 def _retry(ctx: Context, market: MarketParameters, weight: int) -> None:
@@ -207,7 +208,7 @@ def _draw_later(ctx: Context, task_id: bytes, task: Task, since: int, queue: Dea
     look_at = system.beacon_due(ctx.state, since)
     # On a chain with one author, `_draw_solver` checks the verifiers instead.
     is_checked_now = task.status == POOLED and not system.has_one_author(state)
-    needed_verifiers = _find_needed_verifiers(ctx, task) if is_checked_now else ()
+    needed_verifiers = find_needed_verifiers(ctx, task) if is_checked_now else ()
     if needed_verifiers is None:
         DRAWABLE.delete(state, task_id)
         look_at = max(look_at, ctx.clock + retry_after(workers.parameters(state), ctx.clock - task.pooled))
@@ -219,10 +220,10 @@ def _draw_later(ctx: Context, task_id: bytes, task: Task, since: int, queue: Dea
 
 def _draw_solver(ctx: Context, task_id: bytes, task: Task, randomness: bytes) -> bool:
     """Assign a pooled task, and return whether a solver was found."""
-    needed = _find_needed_verifiers(ctx, task) if system.has_one_author(ctx.state) else DRAWABLE.get(ctx.state, task_id)
+    needed = find_needed_verifiers(ctx, task) if system.has_one_author(ctx.state) else DRAWABLE.get(ctx.state, task_id)
     if needed is None:
         return False
-    solvers = _solvers(ctx, task, needed)
+    solvers = find_solvers(ctx, task, needed)
     choice = solvers.auction(randomness)
     if choice is None:
         return False
@@ -270,7 +271,7 @@ def is_being_drawn(ctx: Context, name: bytes, task: Task) -> bool:
         return False
     has_data = not blobs.is_on(state) or blobs.status(state, name) == blobs.PLACED
     is_known = system.NUMBER.get(state) >= system.beacon_due(state, task.since)
-    return has_data and is_known and len(_solvers(ctx, task, needed).draw(name, 2)) > 1
+    return has_data and is_known and len(find_solvers(ctx, task, needed).draw(name, 2)) > 1
 
 
 def _least_price(state: State, task: Task) -> int:
@@ -280,13 +281,13 @@ def _least_price(state: State, task: Task) -> int:
     return least_solver_price(task.estimate, prices, multiplier, reserves_of(state, task).demands)
 
 
-def _solvers(ctx: Context, task: Task, verifiers: tuple[bytes, ...]) -> Candidates:
+def find_solvers(ctx: Context, task: Task, verifiers: tuple[bytes, ...]) -> Candidates:
     """Return the solvers that have no other role on the task, and are none of these ``verifiers``."""
     barred = (task.submitter, *task.excluded, *task.reviewers, *verifiers)
     return Candidates(ctx, task, workers.SOLVER, task.since, reservation_of(ctx.state, task, workers.SOLVER), barred)
 
 
-def _find_needed_verifiers(ctx: Context, task: Task) -> tuple[bytes, ...] | None:
+def find_needed_verifiers(ctx: Context, task: Task) -> tuple[bytes, ...] | None:
     """Return the verifiers that a task cannot do without, and that must therefore not be drawn as its solver.
 
     Return None if it has too few verifiers, or too little stake in their pool: no solver should train what nobody will
@@ -298,9 +299,10 @@ def _find_needed_verifiers(ctx: Context, task: Task) -> tuple[bytes, ...] | None
     found = verifiers.draw(ctx.parent_hash, count)
     if len(found) < count:
         return None
-    required_stake = requirements_of(ctx.state, compute_task_id(task.spec)).pool_stake
-    if required_stake and count_towards_floor(verifiers.pool(ctx.parent_hash)) < required_stake:
-        return None
+    if requirements_of(ctx.state, compute_task_id(task.spec)).pool_stake:
+        pool = verifiers.pool(ctx.parent_hash)
+        if count_towards_floor(pool) < verifiers.required_stake(pool):
+            return None
     also_solvers = tuple(who for who in found if workers.WORKERS.contains(ctx.state, (who, workers.SOLVER)))
     if not also_solvers:
         return ()

@@ -27,6 +27,7 @@ from solvent.runtime.pallets.tasks.programs import check_bytes, check_weight, pu
 from solvent.runtime.pallets.tasks.pruning import use_programs
 from solvent.runtime.pallets.tasks.required_version import newest_feature, require_feature, store_version_and_footprint
 from solvent.runtime.pallets.tasks.reserves import store_reserves
+from solvent.runtime.pallets.tasks.silence import watch_solver
 from solvent.runtime.pallets.tasks.size_limits import require_storable
 from solvent.runtime.pallets.tasks.spec import (
     NO_OPTIONS,
@@ -321,6 +322,7 @@ def accept(ctx: Context, origin: AccountId, args: Accept) -> None:
     require_solver(task, origin)
     deadline = ctx.clock + max(task.spec.training_blocks, task.estimate.training_blocks)
     put_task(ctx.state, replace(task, status=TRAINING), deadline)
+    watch_solver(ctx, args.task, origin)
     ctx.deposit(Accepted(task=args.task, solver=origin, deadline=deadline))
 
 

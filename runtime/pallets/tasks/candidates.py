@@ -6,18 +6,19 @@ from collections.abc import Collection, Iterator
 
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import groups, workers
+from solvent.runtime.pallets import groups, system, workers
 from solvent.runtime.pallets.tasks.accounting import predates_upgrade
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job, Reason
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
-from solvent.runtime.pallets.tasks.pool import COUNTED, Pool, Portion, build_pool, sample_stakes
+from solvent.runtime.pallets.tasks.pool import COUNTED, Pool, Portion, build_pool, compute_required_stake, sample_stakes
 from solvent.runtime.pallets.tasks.required_version import needs_slashable_solver, required_version_of
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.spec import compute_task_id
 from solvent.runtime.pallets.tasks.storage import Task, options_of
-from solvent.runtime.pallets.workers import consent
+from solvent.runtime.pallets.workers import consent, presence
 from solvent.runtime.pallets.workers.auction import draw_solver
 from solvent.runtime.pallets.workers.bonds import roster_size
+from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
 
@@ -39,6 +40,7 @@ class Candidates:
         least: int | None = None,
     ) -> None:
         self._ctx = ctx
+        self._task = task
         self._since = since
         self._job = _build_job(ctx, task, role, lock.stake, lock.total if least is None else least)
         ctx.consume(CALLS["sortition.candidate"] * len(self._job.allowlist or ()))
@@ -52,6 +54,19 @@ class Candidates:
     def draw(self, randomness: bytes, count: int) -> tuple[bytes, ...]:
         """Draw up to ``count`` qualifying workers, weighted by stake."""
         return self._stakes.draw(self._ctx, randomness, count, self.qualifies, self._job.price_limit)
+
+    def are_present(self, count: int) -> bool:
+        """Return whether a draw finds ``count`` qualifying workers that are not overdue themselves.
+
+        Two machines that one power cut has stopped must not count as each other's replacement.
+        """
+        ctx = self._ctx
+
+        def is_present(account: bytes) -> bool:
+            ctx.consume(CALLS["sortition.candidate"])
+            return self.qualifies(account) and not presence.is_overdue(ctx.state, account, self._job.role)
+
+        return len(self._stakes.draw(ctx, ctx.parent_hash, count, is_present, self._job.price_limit)) == count
 
     def auction(self, randomness: bytes) -> workers.Choice | None:
         """Draw the solver and its price, or return None if none is found (`workers.auction`)."""
@@ -102,6 +117,11 @@ class Candidates:
             portions.append(self._count_unlisted())
         return build_pool(portions, sampled=True)
 
+    def required_stake(self, pool: Pool) -> int:
+        """Return the stake that the task waits for, given the present ``pool``. Only hooks may call it."""
+        task_id = compute_task_id(self._task.spec)
+        return compute_required_stake(self._eligibility, task_id, pool, self._ctx.consume_normal)
+
     def _count_unlisted(self) -> Portion:
         """Return the stake of the workers that are not on a private task's allowlist."""
         all_stake, all_count = workers.STAKES[self._job.role].committed(self._ctx.state, self._since).total()
@@ -112,6 +132,13 @@ class Candidates:
 
     def _committed_stake(self, account: bytes) -> int:
         return workers.STAKES[self._job.role].offer(self._ctx.state, self._since, account).stake
+
+
+def build_dry_run(state: State) -> Context:
+    """Return a context in which a client can try a draw on the state after a block."""
+    number = system.NUMBER.get(state)
+    parent_hash = system.block_hash(state, number - 1) or bytes(32)
+    return Context(state=state, number=number, clock=system.CLOCK.get(state), author=bytes(32), parent_hash=parent_hash)
 
 
 def _build_job(ctx: Context, task: Task, role: str, stake: int, least: int) -> Job:

@@ -8,7 +8,7 @@ from solvent.runtime.pallets.tasks.calls import Submit, SubmitCounted, enter, we
 from solvent.runtime.pallets.tasks.private import SubmitFor, enter_private, weigh_private
 from solvent.runtime.pallets.tasks.programs import weigh_schedules
 from solvent.runtime.pallets.tasks.spec import Options
-from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, PALLET, REQUIREMENTS, Requirements
+from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, PALLET, REQUIRED_AT, REQUIREMENTS, Requirements
 from solvent.runtime.weights import CALLS
 
 
@@ -61,6 +61,7 @@ def submit_with_requirements(ctx: Context, origin: AccountId, args: SubmitWithRe
     task_id = _enter(ctx, origin, args.submission, args.options)
     if args.requirements != NO_REQUIREMENTS:
         REQUIREMENTS.put(ctx.state, task_id, args.requirements)
+        REQUIRED_AT.put(ctx.state, task_id, ctx.number)
 
 
 def _enter(ctx: Context, origin: bytes, submission: SubmitCounted | SubmitFor, options: Options) -> bytes:

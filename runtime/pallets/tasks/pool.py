@@ -6,15 +6,16 @@ can leave a small stake alone in it. So an estimate shows the pool, and the chai
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from solvent.runtime.codec import U32, U63, Record
+from solvent.runtime.codec import U32, U63, Record, replace
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Reason
-from solvent.runtime.pallets.workers import consent
+from solvent.runtime.pallets.tasks.storage import REQUIRED_AT, requirements_of
+from solvent.runtime.pallets.workers import consent, presence
 from solvent.runtime.pallets.workers.bonds import roster_size
 from solvent.runtime.sortition import Stakes
 from solvent.runtime.state import State
@@ -161,6 +162,49 @@ def count_towards_floor(pool: Pool) -> int:
     does not bring them back.
     """
     return pool.stake + pool.excluded_for(Reason.ROLE).stake + pool.excluded_for(Reason.REPLACED).stake
+
+
+def compute_required_stake(
+    eligibility: Eligibility, task_id: bytes, pool: Pool, consume: Callable[[int], None] = lambda weight: None
+) -> int:
+    """Return the stake that a task waits for: its ``pool_stake``, less that of verifiers that have lapsed since.
+
+    While most of the remaining stake is busy, only half of the lapsed stake is deducted. A task that required half of
+    its pool then requires half of what is left, so a cheat still cannot occupy everybody but its accomplice.
+
+    :param consume: charges a block for the work.
+    """
+    state = eligibility.state
+    required = requirements_of(state, task_id).pool_stake
+    if not required or not pool.excluded_for(Reason.PAUSED).stake or roster_size(state, workers.VERIFIER) > COUNTED:
+        return required
+    lapsed = _sum_lapsed(eligibility, REQUIRED_AT.get(state, task_id) or 0, consume)
+    is_occupied = pool.excluded_for(Reason.BUSY).stake > pool.stake
+    deducted = lapsed // 2 if is_occupied else lapsed
+    return max(required - deducted, 0)
+
+
+def _sum_lapsed(eligibility: Eligibility, submitted: int, consume: Callable[[int], None]) -> int:
+    """Return the stake of the verifiers that had an ask at block ``submitted`` or later, suit the job, and have lapsed.
+
+    Those that send no renewals do not count: they lapse while they are online, at times that a cheat can foresee.
+    """
+    state = eligibility.state
+    lapsed = 0
+    for account in workers.roster(state, workers.VERIFIER):
+        consume(CALLS["workers.ask"])
+        key = (account, workers.VERIFIER)
+        paused = consent.PAUSED.get(state, key)
+        if paused is None or paused < submitted:
+            continue
+        consume(CALLS["tasks.lapsed_verifier"])
+        if not presence.has_lapsed(state, *key) or not presence.is_renewing(state, *key):
+            continue
+        worker = workers.require_worker(state, *key)
+        resumed = replace(worker, capacity=len(worker.jobs) + 1)
+        if eligibility.find_reason(resumed) in (None, Reason.BUSY):
+            lapsed += worker.bond
+    return lapsed
 
 
 def estimate_pool(eligibility: Eligibility, wait_blocks: int, has_holders: bool) -> PoolEstimate:

@@ -26,6 +26,7 @@ from solvent.runtime.pallets.tasks.storage import (
     OVER,
     PALLET,
     PROGRESS,
+    REQUIRED_AT,
     REQUIREMENTS,
     SETTLED,
     SWEPT,
@@ -115,7 +116,7 @@ def _prune(state: State, task_id: bytes, task: Task) -> None:
     for prune in reversed(PRUNERS):
         prune(state, task_id, task)
     release_programs(state, task_id, task.spec)
-    for per_task in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, REQUIREMENTS):
+    for per_task in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, REQUIREMENTS, REQUIRED_AT):
         per_task.delete(state, task_id)
     if task.status == SETTLED:
         # Slashes and their rewards stay, because whistleblowers estimate the rate of cheating from them.

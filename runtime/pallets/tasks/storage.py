@@ -229,6 +229,8 @@ OPTIONS: Map[bytes, Options] = PALLET.map("options", Hash, Options)
 """Task -> its options, if it has any (`options_of`)."""
 REQUIREMENTS: Map[bytes, Requirements] = PALLET.map("requirements", Hash, Requirements)
 """Task -> its requirements, if it has any (`requirements_of`)."""
+REQUIRED_AT: Map[bytes, int] = PALLET.map("required_at", Hash, U63)
+"""Task with requirements -> the block of its submission. Tasks from before runtime version 7 have no entry."""
 PROGRESS: Map[bytes, Progress] = PALLET.map("progress", Hash, Progress)
 """Task -> its solver's latest heartbeat."""
 CURVES: Map[bytes, bytes] = PALLET.map("curves", Hash, Hash)

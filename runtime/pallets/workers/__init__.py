@@ -8,20 +8,23 @@ slashed, and a *reserve* for the costs of its duties. Other pallets decide when 
 
 Storage
 -------
-- By account and role: `WORKERS`, `UNBONDING`, the declared runtime version in `KNOWLEDGE`, `LIMITS`, `TERMS`, `PAUSED`
-  and `DOWNGRADED`.
-- By account and job: the stake in `LOCKS`, the reserve in `RESERVED`, unpaid fees in `TABS`, and a solver's `GAS`.
+- By account and role: `WORKERS`, `UNBONDING`, the declared runtime version in `KNOWLEDGE`, `LIMITS`, `TERMS`, `PAUSED`,
+  `DOWNGRADED` and `LEASES`.
+- By account and job: the stake in `LOCKS`, the reserve in `RESERVED`, unpaid fees in `TABS`, a solver's `GAS`,
+  and `WATCHES`.
 - By role: the `ROSTER` of accounts, and the `STAKES` that draws go by.
+- The queue of `LEASE_CHECKS`, and the sweep over the `UNLEASED` workers of earlier runtime versions.
 
 Calls
 -----
 - The bond: ``register``, ``bond_more``, ``unbond`` and ``withdraw`` (`calls`).
 - The offer: ``set_ask``, ``declare`` and ``set_limits`` (`calls`), ``set_terms`` (`consent`).
+- A sign of life: ``renew`` (`leases`). `presence` tells when it is due.
 
 States
 ------
-A worker has no status field. It is *paused* while its capacity is 0, which its own ask or a missed acceptance causes
-(`consent`). Its tokens move as follows:
+A worker has no status field. It is *paused* while its capacity is 0, which its own ask, a missed acceptance
+(`consent`) or a lapse (`leases`) causes. Its tokens move as follows:
 
 ==========  ==========  ==================================================================================
 from        to          when
@@ -46,9 +49,10 @@ from solvent.runtime.pallets.workers.bonds import (
 from solvent.runtime.pallets.workers.calls import BondMore, Declare, Register, SetAsk, SetLimits, Unbond, Withdraw
 from solvent.runtime.pallets.workers.consent import PAUSED, TERMS, SetTerms, Terms
 from solvent.runtime.pallets.workers.draws import Ask, Choice, choose_solver, choose_verifiers
+from solvent.runtime.pallets.workers.leases import Renew
 from solvent.runtime.pallets.workers.storage import (
-    KNOWLEDGE, LIMITS, LOCKS, PALLET, RESERVED, ROLES, ROSTER, SOLVER, STAKES, UNBONDING, VERIFIER, WORKERS,
+    KNOWLEDGE, LEASES, LIMITS, LOCKS, PALLET, RESERVED, ROLES, ROSTER, SOLVER, STAKES, UNBONDING, VERIFIER, WORKERS,
     AlreadyRegistered, AskChanged, BadAsk, Bonded, BondInUse, BondLocked, BondTooSmall, BondUnlocked, Chunk, Knowledge,
-    Limits, Lock, NothingToWithdraw, NotRegistered, Registered, Role, RosterFull, Slashed, TooManyChunks, Unbonded,
-    UnknownRole, Withdrawn, Worker, bond_reason, parameters,
+    Lease, Limits, Lock, NothingToWithdraw, NotRegistered, Registered, Role, RosterFull, Slashed, TooManyChunks,
+    Unbonded, UnknownRole, Withdrawn, Worker, bond_reason, parameters,
 )

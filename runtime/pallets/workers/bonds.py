@@ -20,6 +20,7 @@ from solvent.runtime.pallets.workers.storage import (
     STAKES,
     TABS,
     UNBONDING,
+    WATCHES,
     WORKERS,
     Bonded,
     BondInUse,
@@ -285,6 +286,7 @@ def unlock(ctx: Context, who: bytes, job: bytes, completed: bool = False) -> Non
     LOCKS.delete(ctx.state, (who, job))
     RESERVED.delete(ctx.state, (who, job))
     GAS.delete(ctx.state, (who, job))
+    WATCHES.delete(ctx.state, (who, job))
     other_jobs = tuple(other for other in worker.jobs if other != job)
     completed_jobs = worker.completed + int(completed)
     put_worker(ctx.state, replace(worker, locked=worker.locked - total, jobs=other_jobs, completed=completed_jobs))

@@ -6,7 +6,7 @@ from solvent.runtime.codec import U32, U63, AccountId, Record, replace
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances
-from solvent.runtime.pallets.workers import consent
+from solvent.runtime.pallets.workers import consent, leases, presence
 from solvent.runtime.pallets.workers.bonds import (
     free_spare,
     put_worker,
@@ -17,6 +17,7 @@ from solvent.runtime.pallets.workers.bonds import (
 )
 from solvent.runtime.pallets.workers.storage import (
     KNOWLEDGE,
+    LEASES,
     LIMITS,
     MAXIMUM_CHUNKS,
     PALLET,
@@ -156,16 +157,28 @@ def register(ctx: Context, origin: AccountId, args: Register) -> None:
     )
     put_worker(ctx.state, replace(worker, price=args.price, capacity=args.capacity, bond=args.bond, since=ctx.number))
     consent.PAUSED.delete(ctx.state, (origin, args.role))
+    leases.extend(ctx, origin, args.role)
     ctx.deposit(Registered(account=origin, role=args.role, bond=args.bond, price=args.price, capacity=args.capacity))
 
 
-@PALLET.call(weight=CALLS["workers.set_ask"])
+def _restores_lapsed_ask(state: State, origin: bytes, args: SetAsk) -> bool:
+    if not presence.has_lapsed(state, origin, args.role):
+        return False
+    worker = require_worker(state, origin, args.role)
+    return worker.bond > 0 and args.price == worker.price and args.capacity > 0
+
+
+@PALLET.call(weight=CALLS["workers.set_ask"], operational=_restores_lapsed_ask, free=_restores_lapsed_ask)
 def set_ask(ctx: Context, origin: AccountId, args: SetAsk) -> None:
-    """Change the standing ask."""
+    """Change the standing ask.
+
+    Restoring a lapsed ask at its old price is free and operational, or a cheat could keep verifiers out with tips.
+    """
     worker = require_worker(ctx.state, origin, args.role)
     _require_ask(parameters(ctx.state), args.price, args.capacity)
     put_worker(ctx.state, replace(worker, price=args.price, capacity=args.capacity, since=ctx.number))
     consent.PAUSED.delete(ctx.state, (origin, args.role))
+    leases.extend(ctx, origin, args.role)
     ctx.deposit(AskChanged(account=origin, role=args.role, price=args.price, capacity=args.capacity))
 
 
@@ -177,6 +190,7 @@ def declare(ctx: Context, origin: AccountId, args: Declare) -> None:
     if args.rules < consent.CONSENT_SINCE and consent.can_resume(ctx.state, origin, args.role):
         consent.DOWNGRADED.put(ctx.state, (origin, args.role), ctx.number)
     KNOWLEDGE.put(ctx.state, (origin, args.role), Knowledge(rules=args.rules, since=ctx.number))
+    leases.extend(ctx, origin, args.role)
 
 
 @PALLET.call(weight=CALLS["workers.set_limits"])
@@ -270,6 +284,7 @@ def _prune(state: State, who: bytes, role: str) -> None:
     if worker is not None and not worker.bond and not worker.jobs and not UNBONDING.contains(state, (who, role)):
         WORKERS.delete(state, (who, role))
         KNOWLEDGE.delete(state, (who, role))
+        LEASES.delete(state, (who, role))
         LIMITS.delete(state, (who, role))
         consent.remove_terms(state, who, role)
 

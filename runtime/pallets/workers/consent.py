@@ -16,9 +16,10 @@ Releases before runtime version 4 can neither opt in nor resume, so their worker
 
 from __future__ import annotations
 
-from solvent.runtime.codec import U63, AccountId, Record
+from solvent.runtime.codec import U63, AccountId, Record, replace
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets.workers.storage import KNOWLEDGE, PALLET, WORKERS, NotRegistered
+from solvent.runtime.pallets.workers.bonds import change_weight, put_worker, require_worker
+from solvent.runtime.pallets.workers.storage import KNOWLEDGE, PALLET, WORKERS, AskChanged, NotRegistered
 from solvent.runtime.state import Map, State
 from solvent.runtime.weights import CALLS
 
@@ -65,7 +66,7 @@ class SetTerms(Record):
 TERMS: Map[tuple[bytes, str], Terms] = PALLET.map("terms", tuple[AccountId, str], Terms)
 """Each worker's terms. One without an entry stakes what its bond allows, and has not opted in to private tasks."""
 PAUSED: Map[tuple[bytes, str], int] = PALLET.map("paused", tuple[AccountId, str], U63)
-"""Worker -> the block in which a missed acceptance paused its ask. The worker's next ask removes the entry."""
+"""Worker -> the block in which a missed acceptance or a lapse paused its ask. Its next ask removes the entry."""
 DOWNGRADED: Map[tuple[bytes, str], int] = PALLET.map("downgraded", tuple[AccountId, str], U63)
 """Worker -> the last block in which it declared a version before `CONSENT_SINCE` in place of a later one."""
 
@@ -111,6 +112,16 @@ def can_resume(state: State, account: bytes, role: str) -> bool:
     """Return whether a worker's release notices that its ask was paused, and resumes it."""
     declaration = KNOWLEDGE.get(state, (account, role))
     return declaration is not None and declaration.rules >= CONSENT_SINCE
+
+
+def pause(ctx: Context, who: bytes, role: str) -> None:
+    """Pause an absent worker's ask, so that an outage costs it no further jobs, if its release can resume."""
+    worker = require_worker(ctx.state, who, role)
+    if worker.capacity and can_resume(ctx.state, who, role):
+        ctx.consume(change_weight(ctx.state, role))
+        put_worker(ctx.state, replace(worker, capacity=0))
+        PAUSED.put(ctx.state, (who, role), ctx.number)
+        ctx.deposit(AskChanged(account=who, role=role, price=worker.price, capacity=0))
 
 
 def has_declared(state: State, account: bytes, role: str, since: int) -> bool:

@@ -110,6 +110,37 @@ class Limits(Record):
         return self.memory >= needed.memory and self.disk >= needed.disk
 
 
+class Lease(Record):
+    """How long a worker counts as present without another sign of life (`leases`).
+
+    Its times are fixed at each renewal. If they followed the roster, rivals could end it early by leaving.
+    """
+
+    block: U63
+    """The block of the last renewal; 0 if the upgrade granted the lease, and the worker has not been seen since."""
+    renewed: U63
+    """The clock height of that renewal or grant."""
+    expires: U63
+    """The clock height from which the ask lapses."""
+    interval: U63
+    """The blocks until the next renewal is due, if the worker has jobs; 0 if its release sends none."""
+    next_check: U63
+    """The clock height at which the chain looks at the lease again; 0 if it has expired."""
+    has_lapsed: bool
+    """Whether the ask has lapsed, and has not been set since."""
+
+
+class Watch(Record):
+    """The terms on which a worker that computes for a job may be silent (`presence`)."""
+
+    role: str
+    """The worker's `Role`."""
+    began: U63
+    """The clock height at which it began to compute."""
+    patience: U63
+    """The blocks for which it may be silent, however little it has worked."""
+
+
 # --- storage
 
 WORKERS: Map[tuple[bytes, str], Worker] = PALLET.map("workers", tuple[AccountId, str], Worker)
@@ -132,6 +163,10 @@ KNOWLEDGE: Map[tuple[bytes, str], Knowledge] = PALLET.map("knowledge", tuple[Acc
 """(account, role) -> its declared runtime version. Without an entry, that is version 1."""
 LIMITS: Map[tuple[bytes, str], Limits] = PALLET.map("limits", tuple[AccountId, str], Limits)
 """(account, role) -> its memory and disk. Without an entry, it is drawn for tasks of any size."""
+LEASES: Map[tuple[bytes, str], Lease] = PALLET.map("leases", tuple[AccountId, str], Lease)
+"""(account, role) -> its lease. Without an entry, its ask never lapses."""
+WATCHES: Map[tuple[bytes, bytes], Watch] = PALLET.map("watches", tuple[AccountId, Hash], Watch)
+"""(account, job) -> its watch. Without an entry, silence does not cost the job."""
 
 # --- events
 

@@ -1,0 +1,166 @@
+"""Leases: an ask *lapses*, without a fine, unless its worker shows in time that it still runs.
+
+``renew``, ``register``, ``set_ask`` and ``declare`` all renew a lease. A lapse is the pause of `consent`, which takes
+the worker's stake out of the draws. Only a new ask ends it, and draws whose beacon is already fixed skip that ask.
+
+Workers of runtime versions 4 to 6 send no ``renew``, but resume a paused ask, so they get a longer lease. Earlier ones
+get none. Nor does anybody on a chain with one author, whose blocks measure no time.
+"""
+
+from __future__ import annotations
+
+from solvent.runtime.codec import AccountId, Record, replace
+from solvent.runtime.deadlines import Cursor, DeadlineQueue
+from solvent.runtime.pallet import Context, InvariantBroken
+from solvent.runtime.pallets import system
+from solvent.runtime.pallets.workers import consent, presence
+from solvent.runtime.pallets.workers.bonds import require_worker, roster_size
+from solvent.runtime.pallets.workers.storage import KNOWLEDGE, LEASES, PALLET, Knowledge, Lease, parameters
+from solvent.runtime.random_draws import derive_number
+from solvent.runtime.state import State
+from solvent.runtime.sweeps import Sweep
+from solvent.runtime.weights import CALLS
+
+LEASE_BLOCKS = 1_800
+"""The shortest lease."""
+LONG_LEASE_BLOCKS = 10_800
+"""The shortest lease of a worker that sends no ``renew``, and so lapses even while it is online."""
+LEASE_BLOCKS_PER_WORKER = 4
+"""Leases grow with a role's roster, so that its idle workers together renew once in two blocks."""
+BUSY_BLOCKS = 100
+"""The shortest interval between the renewals of a worker with jobs."""
+BUSY_RENEWALS_PER_BLOCK = 16
+"""That interval grows with a role's roster, so that a block has at most so many of them on average."""
+SWEPT = 32
+"""The workers that a block gives their first lease, after the upgrade."""
+
+
+class Renew(Record):
+    """Show that this worker still runs in ``role``."""
+
+    role: str
+    """``solver`` or ``verifier``."""
+
+
+class LeaseCheck(Record):
+    """A queue item: look whether a lease has expired."""
+
+    account: AccountId
+    """The worker's account."""
+    role: str
+    """The worker's `Role`."""
+
+
+LEASE_CHECKS: DeadlineQueue[LeaseCheck] = DeadlineQueue(PALLET, "lease_checks", LeaseCheck)
+"""The leases to look at. A renewal adds no item: the check of a renewed lease schedules the next one."""
+UNLEASED: Sweep[tuple[bytes, str], Knowledge] = Sweep(PALLET, KNOWLEDGE)
+"""The sweep over the workers from before runtime version 7."""
+
+
+def _is_due(state: State, origin: bytes, args: Renew) -> bool:
+    due = presence.renewal_due(state, origin, args.role)
+    return due is not None and system.CLOCK.get(state) >= due
+
+
+@PALLET.call(weight=CALLS["workers.renew"], operational=_is_due, free=_is_due)
+def renew(ctx: Context, origin: AccountId, args: Renew) -> None:
+    """Keep an ask from lapsing, and jobs from going to other workers. It does not resume a paused ask.
+
+    When it is due, it is free and operational, so that full blocks cannot keep it out. Before that it costs the fee.
+    """
+    require_worker(ctx.state, origin, args.role)
+    extend(ctx, origin, args.role)
+
+
+def extend(ctx: Context, account: bytes, role: str) -> None:
+    """Start a worker's lease again, on the terms of the version that it declares."""
+    key = (account, role)
+    lease = _build_lease(ctx, account, role)
+    if lease is None:
+        LEASES.delete(ctx.state, key)
+        return
+    earlier = LEASES.get(ctx.state, key) or lease
+    lease = replace(lease, has_lapsed=earlier.has_lapsed and consent.PAUSED.contains(ctx.state, key))
+    if 0 < earlier.next_check <= lease.expires:
+        LEASES.put(ctx.state, key, replace(lease, next_check=earlier.next_check))
+    else:
+        _put_and_schedule(ctx.state, account, role, lease)
+
+
+def _build_lease(ctx: Context, account: bytes, role: str) -> Lease | None:
+    """Return a lease that starts now, or None if the worker gets none."""
+    declaration = KNOWLEDGE.get(ctx.state, (account, role))
+    if declaration is None or declaration.rules < consent.CONSENT_SINCE or system.has_one_author(ctx.state):
+        return None
+    registered = roster_size(ctx.state, role)
+    is_renewing = declaration.rules >= presence.SINCE
+    shortest = LEASE_BLOCKS if is_renewing else LONG_LEASE_BLOCKS
+    busy_interval = max(BUSY_BLOCKS, -(-registered // BUSY_RENEWALS_PER_BLOCK))
+    return Lease(
+        block=ctx.number,
+        renewed=ctx.clock,
+        expires=ctx.clock + max(shortest, LEASE_BLOCKS_PER_WORKER * registered),
+        interval=busy_interval if is_renewing else 0,
+        next_check=0,
+        has_lapsed=False,
+    )
+
+
+def _put_and_schedule(state: State, account: bytes, role: str, lease: Lease) -> None:
+    LEASES.put(state, (account, role), replace(lease, next_check=lease.expires))
+    LEASE_CHECKS.schedule(state, lease.expires, LeaseCheck(account=account, role=role))
+
+
+@PALLET.on_initialize
+def expire_leases(ctx: Context) -> None:
+    """Let the asks lapse whose leases have expired."""
+    state = ctx.state
+    for check in LEASE_CHECKS.drain(ctx, parameters(state).deadlines_per_block, presence.queue_budget(state)):
+        ctx.consume(CALLS["workers.lease"])
+        key = (check.account, check.role)
+        lease = LEASES.get(state, key)
+        if lease is None or not 0 < lease.next_check <= ctx.clock:
+            continue
+        if ctx.clock < lease.expires:
+            _put_and_schedule(state, check.account, check.role, lease)
+            continue
+        consent.pause(ctx, check.account, check.role)
+        # An ask that a missed acceptance has paused lapses too, but not one that its owner has paused.
+        LEASES.put(state, key, replace(lease, next_check=0, has_lapsed=consent.PAUSED.contains(state, key)))
+
+
+@PALLET.on_upgrade(7)
+def start_leases(state: State) -> None:
+    """Start the queue of leases at the current clock height, and the sweep that grants the first ones."""
+    LEASE_CHECKS.cursor.put(state, Cursor(block=system.CLOCK.get(state), index=0))
+    if not system.has_one_author(state):
+        UNLEASED.begin(state)
+
+
+@PALLET.on_initialize
+def grant_first_leases(ctx: Context) -> None:
+    """Give leases to some of the workers from before the upgrade.
+
+    Each is up to twice as long as usual. Otherwise all workers that send no ``renew`` would lapse together, for ever.
+    """
+    for (account, role), _ in UNLEASED.take(ctx.state, SWEPT):
+        ctx.consume(CALLS["workers.lease"])
+        lease = _build_lease(ctx, account, role)
+        if lease is None or LEASES.contains(ctx.state, (account, role)):
+            continue
+        if require_worker(ctx.state, account, role).capacity:  # the others get theirs with their next ask
+            delay = derive_number(account, b"lease" + role.encode(), lease.expires - lease.renewed)
+            _put_and_schedule(ctx.state, account, role, replace(lease, block=0, expires=lease.expires + delay))
+
+
+@PALLET.check
+def check_leases(state: State) -> None:
+    """Check that leases end with their worker, that a lapsed ask is paused, and that every other ask can lapse."""
+    scheduled = {(check.account, check.role) for _, check in LEASE_CHECKS.pending(state)}
+    for key, lease in LEASES.items(state):
+        if not consent.can_resume(state, *key):
+            raise InvariantBroken(f"{key} has a lease, and is no worker that can resume its ask")
+        if lease.has_lapsed and not consent.PAUSED.contains(state, key):
+            raise InvariantBroken(f"the ask of {key} has lapsed, and is not paused")
+        if require_worker(state, *key).capacity and not (lease.next_check and key in scheduled):
+            raise InvariantBroken(f"the ask of {key} would never lapse: {lease}")

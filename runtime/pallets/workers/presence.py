@@ -1,0 +1,174 @@
+"""Presence: what a worker's lease (`leases`) tells about whether its machine is on.
+
+The chain, workers and clients all ask here. Heights are those of `system.CLOCK`. There are no leases before runtime
+version 7 or on a chain with one author, so every reader returns None or False there.
+
+A worker that computes for a job is *watched*. If it stays silent for too long, `tasks.silence` or `proofs.silence`
+replaces it. A renewal proves no work, so it never extends a job's deadline.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from solvent.runtime.codec import AccountId, Hash, Record
+from solvent.runtime.deadlines import DeadlineQueue
+from solvent.runtime.pallet import Context, InvariantBroken
+from solvent.runtime.pallets import system
+from solvent.runtime.pallets.workers.storage import LEASES, LOCKS, PALLET, WATCHES, WORKERS, Watch, parameters
+from solvent.runtime.state import State
+from solvent.runtime.weights import CALLS
+
+SINCE = 7
+"""The first runtime version whose workers renew their leases."""
+FELL_SILENT = "fell silent"
+"""The reason that events give if a silent worker is replaced."""
+GRACE_BLOCKS = 50
+"""Blocks that a due renewal may take before its worker counts as silent."""
+MISSED_RENEWALS = 3
+"""No job is lost in less than so many renewal intervals, however short the network's deadlines are."""
+RECHECK_BLOCKS = 100
+"""The least blocks between two searches for a silent worker's replacement."""
+
+
+class Silence(NamedTuple):
+    """The silence of a worker that should be computing."""
+
+    since: int
+    """The clock height of its last renewal, or at which it began to compute if that is later."""
+    replaceable_from: int | None
+    """The clock height from which it loses the job if another worker can take it; None if it has until the deadline."""
+
+
+class SilenceCheck(Record):
+    """A queue item: look whether a watched worker has fallen silent."""
+
+    account: AccountId
+    """The worker's account."""
+    task: Hash
+    """The task's id."""
+    watch: Watch
+    """The watch that it was scheduled for. With another one, the item is stale."""
+
+
+# --- asks
+
+
+def last_seen(state: State, account: bytes, role: str) -> int | None:
+    """Return the clock height at which a worker last renewed its lease, or None if it never has."""
+    lease = LEASES.get(state, (account, role))
+    return lease.renewed if lease is not None and lease.block else None
+
+
+def renewal_due(state: State, account: bytes, role: str) -> int | None:
+    """Return the clock height from which ``renew`` is free, or None if the worker has no need to renew."""
+    lease = LEASES.get(state, (account, role))
+    if lease is None or not lease.interval:
+        return None
+    worker = WORKERS.get(state, (account, role))
+    if worker is None or not worker.bond:  # only the roster's size bounds the number of free calls
+        return None
+    if worker.jobs:
+        return lease.renewed + lease.interval
+    return (lease.renewed + lease.expires) // 2 if worker.capacity else None
+
+
+def is_overdue(state: State, account: bytes, role: str) -> bool:
+    """Return whether a worker's renewal is so late that it is probably offline."""
+    due = renewal_due(state, account, role)
+    return due is not None and system.CLOCK.get(state) >= due + GRACE_BLOCKS
+
+
+def lapses_at(state: State, account: bytes, role: str) -> int | None:
+    """Return the clock height from which an ask lapses unless it is renewed; None if it is paused or never lapses."""
+    lease = LEASES.get(state, (account, role))
+    worker = WORKERS.get(state, (account, role))
+    return lease.expires if lease is not None and worker is not None and worker.capacity else None
+
+
+def has_lapsed(state: State, account: bytes, role: str) -> bool:
+    """Return whether an ask has lapsed, and has not been set since."""
+    lease = LEASES.get(state, (account, role))
+    return lease is not None and lease.has_lapsed
+
+
+def is_renewing(state: State, account: bytes, role: str) -> bool:
+    """Return whether a worker's release renews its lease, so that silence means that it is offline."""
+    lease = LEASES.get(state, (account, role))
+    return lease is not None and lease.interval > 0
+
+
+# --- jobs
+
+
+def start_watch(
+    ctx: Context, queue: DeadlineQueue[SilenceCheck], account: bytes, role: str, task_id: bytes, patience: int
+) -> None:
+    """Watch a worker that begins to compute, and may always be silent for ``patience`` blocks.
+
+    One that does not renew keeps the job's deadline, even if it declares a later version meanwhile.
+    """
+    if not is_renewing(ctx.state, account, role):
+        return
+    watch = Watch(role=role, began=ctx.clock, patience=patience)
+    WATCHES.put(ctx.state, (account, task_id), watch)
+    schedule_check(ctx, queue, SilenceCheck(account=account, task=task_id, watch=watch))
+
+
+def schedule_check(ctx: Context, queue: DeadlineQueue[SilenceCheck], check: SilenceCheck) -> None:
+    """Schedule a check for when its worker can first be replaced. If that is past, back off."""
+    since, until = _compute_allowance(ctx.state, check.account, check.watch)
+    backoff = max(RECHECK_BLOCKS, (ctx.clock - since) // 16)
+    queue.schedule(ctx.state, until if until > ctx.clock else ctx.clock + backoff, check)
+
+
+def drain_checks(ctx: Context, queue: DeadlineQueue[SilenceCheck]) -> Iterator[SilenceCheck]:
+    """Yield the checks that are due in this block, without those of jobs that have ended."""
+    for check in queue.drain(ctx, parameters(ctx.state).deadlines_per_block, queue_budget(ctx.state)):
+        ctx.consume(CALLS["workers.silence"])
+        if WATCHES.get(ctx.state, (check.account, check.task)) == check.watch:
+            yield check
+
+
+def queue_budget(state: State) -> int:
+    """Return the nanoseconds of a block for a queue of leases or checks. It is small, since a delay fines nobody."""
+    return parameters(state).deadline_weight // 4
+
+
+def find_silence(state: State, account: bytes, task_id: bytes, deadline: int, is_replaceable: bool) -> Silence | None:
+    """Return the silence of a worker that computes for a job with this ``deadline``, or None if it renews in time."""
+    watch = WATCHES.get(state, (account, task_id))
+    if watch is None or not is_overdue(state, account, watch.role):
+        return None
+    since, until = _compute_allowance(state, account, watch)
+    if system.CLOCK.get(state) < since + GRACE_BLOCKS:  # it has only just begun
+        return None
+    return Silence(since=since, replaceable_from=until if is_replaceable and until < deadline else None)
+
+
+def is_too_long(silence: Silence | None, clock: int) -> bool:
+    """Return whether a silence costs the job at this clock height, if another worker can take it."""
+    return silence is not None and silence.replaceable_from is not None and clock >= silence.replaceable_from
+
+
+def _compute_allowance(state: State, account: bytes, watch: Watch) -> tuple[int, int]:
+    """Return the clock heights from and until which a watched worker may be silent.
+
+    It may be away for as long as it had worked, since a replacement would take that long to get as far.
+    """
+    lease = LEASES.get(state, (account, watch.role))
+    if lease is None:
+        return watch.began, watch.began + watch.patience
+    since = max(lease.renewed, watch.began)
+    worked = since - watch.began
+    return since, since + max(watch.patience, MISSED_RENEWALS * lease.interval, worked)
+
+
+@PALLET.check
+def check_watches(state: State) -> None:
+    """Check that a watch ends with its job."""
+    for key, watch in WATCHES.items(state):
+        job_lock = LOCKS.get(state, key)
+        if job_lock is None or job_lock.role != watch.role:
+            raise InvariantBroken(f"{key} is watched as a {watch.role}, and locks {job_lock}")
