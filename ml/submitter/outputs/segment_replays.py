@@ -87,14 +87,15 @@ class SegmentReplays:
                 return segment
         return 0
 
-    def replay(self, proved: ProvedTask, attempt: int, segment: int, is_chained: bool) -> None:
+    def replay(self, proved: ProvedTask, segment: int, is_chained: bool) -> None:
         """Replay a segment, and keep what a dispute or the next segment starts from. Raises `StateMissing`."""
-        task_id, spec, proof = proved.id, proved.spec, proved.proof
+        spec = proved.spec
+        proof = proved.proof
         auditor = self._auditor
-        inputs = auditor.inputs_of(task_id, spec)
+        inputs = auditor.inputs_of(proved.id, spec)
         start = inputs.start() if segment == first_segment(spec) else auditor.state_before(proved, segment)
         job = tasks.segment_job(spec, proof.checkpoints, segment)
-        end = replay(auditor.runner(task_id, spec, segment), job, start)
+        end = replay(auditor.runner(proved.id, spec, segment), job, start)
         root = compute_state_root(end)
         holds = root == proof.checkpoints[segment]
 
@@ -102,11 +103,12 @@ class SegmentReplays:
         if not holds:
             auditor.keep_state(proved, segment, start, is_disputed=True)
         elif segment + 1 == len(proof.checkpoints):
-            keep_end(task_id, root, end)
+            keep_end(proved.id, root, end)
         elif is_chained:
             auditor.keep_state(proved, segment + 1, end, is_disputed=True)
         self.findings[segment] = holds
-        self._cache.write(task_id, _finding_key(attempt, segment), bytes([holds]) + _join_claimed_roots(proof, segment))
+        finding = bytes([holds]) + _join_claimed_roots(proof, segment)
+        self._cache.write(proved.id, _finding_key(proof.attempt, segment), finding)
 
         if segment > 0 and self.false_segment is None:  # no dispute will need this start state
             inputs.store.path(job.first_step, job.start).unlink(missing_ok=True)

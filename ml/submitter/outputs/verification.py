@@ -258,7 +258,7 @@ class Verification(Whistleblower):
                     return
                 show_progress(done, self._describe_time_left())
                 try:
-                    self._replays.replay(ProvedTask(self.task_id, task, proof), self._attempt, segment, is_chained)
+                    self._replays.replay(ProvedTask(self.task_id, task, proof), segment, is_chained)
                 except StateMissing as missing:
                     self._missing.append(missing)
                 yield from self._secure_model(task)

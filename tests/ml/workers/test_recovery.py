@@ -315,7 +315,7 @@ def test_a_submitters_findings_serve_only_the_roots_that_it_replayed(market: Mar
     auditor = Auditor(market.workers[VERIFIER].session)
     replays = SegmentReplays(task_id, auditor, auditor.result_cache)
     for segment in range(3):
-        replays.replay(ProvedTask(task_id, market.task(task_id), proof), proof.attempt, segment, is_chained=True)
+        replays.replay(ProvedTask(task_id, market.task(task_id), proof), segment, is_chained=True)
     first, _, *later = proof.checkpoints
     replays.load_findings(spec, proof.attempt, replace(proof, checkpoints=(first, first, *later)))
     assert replays.findings == {0: True}
