@@ -19,7 +19,7 @@ from solvent.ml.workers.tolerant.reports import Reporter
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.pallets import profiles, proofs, reports, tasks
 from solvent.runtime.pallets.profiles import Profile
-from solvent.runtime.pallets.proofs import Audit, Board, Proof
+from solvent.runtime.pallets.proofs import Audit, Board
 from solvent.runtime.pallets.proofs.storage import CALLED, PASSED, SEALED
 from solvent.runtime.pallets.tasks import Task, TaskSpec
 from solvent.runtime.trees import hash_tagged
@@ -103,7 +103,7 @@ class DeviantVerifier(Verifier):
         self, proved: ProvedTask, audit: Audit, unreported: Sequence[int], secret: bytes
     ) -> reports.Submit:
         if self._passes_all(proved.task):
-            return invent_report(self.auditor.reporter, proved.id, proved.spec, proved.proof, unreported[0], secret)
+            return make_up_report(self.auditor.reporter, proved, unreported[0], secret)
         copied = self._find_audit_to_copy(proved.id) if self.strategy.towards(proved.task.solver).copies else None
         return super()._build_report(proved, copied or audit, unreported, secret)
 
@@ -148,16 +148,13 @@ class InventingProfiler(Profiler):
         return profiles.Submit(task_id, made_up, made_up, (made_up,) * (replays + 1), figures)
 
 
-def invent_report(
-    reporter: Reporter, task_id: bytes, spec: TaskSpec, proof: Proof, segment: int, secret: bytes
-) -> reports.Submit:
+def make_up_report(reporter: Reporter, proved: ProvedTask, segment: int, secret: bytes) -> reports.Submit:
     """Make up a report that agrees with the solver, without a replay. Raises `StateMissing`."""
-    proved = ProvedTask(task_id, reporter.replayer.session.chain.read(tasks.TASKS, task_id), proof)
     states = (reporter.replayer.state_before(proved, number) for number in (segment, segment + 1))
     start, claimed = map(list_roots, states)
-    replays = len(reporter.meter(task_id, spec).states) - 3
+    replays = len(reporter.meter(proved.id, proved.spec).states) - 3
     figures = bytes(4 * (len(start) + 1) * (2 + replays))
-    return reports.Submit(task_id, secret, segment, start, claimed, claimed, (claimed,) * replays, figures)
+    return reports.Submit(proved.id, secret, segment, start, claimed, claimed, (claimed,) * replays, figures)
 
 
 def erring_runner(task_inputs: TaskInputs, segment: int, bit: int = 26) -> StepRunner:

@@ -9,6 +9,7 @@ import pytest
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskTerms
+from solvent.ml.adversaries import verifiers
 from solvent.ml.workers.audit.jackpot_bets import Bettor
 from solvent.ml.workers.proved_task import ProvedTask
 from solvent.runtime.pallets import proofs, system
@@ -38,5 +39,7 @@ def test_released_calls_give_what_calls_with_the_record_give() -> None:
         auditor.magnitude_checker.survey(task_id=task_id, spec=task.spec, proof=proof)
         assert not auditor.play(task_id, task.spec, proof)
         assert not auditor.play(task_id, task.spec, None)
+        invented = verifiers.make_up_report(auditor.reporter, ProvedTask(task_id, task, proof), 1, bytes(32))
+        assert verifiers.invent_report(auditor.reporter, task_id, task.spec, proof, 1, bytes(32)) == invented
         bettor: Any = Bettor(auditor.session, auditor)
         assert not bettor.restore(task_id, task, board, proof)

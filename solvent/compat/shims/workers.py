@@ -1,4 +1,4 @@
-"""What workers had up to 0.6.1: `profile_stage`, and methods that took the parts of a `ProvedTask` separately."""
+"""What workers had up to 0.6.1: `profile_stage`, and functions that took the parts of a `ProvedTask` separately."""
 
 from functools import wraps
 from inspect import isfunction, signature
@@ -17,6 +17,13 @@ def profile_stage(session: Session, task_id: bytes) -> str:
     if profile is None or profile.status not in (profiles.DRAWN, profiles.OPENED, profiles.REPORTED):
         return ""
     return profile.status
+
+
+def invent_report(reporter: Any, task_id: bytes, spec: Any, proof: Any, segment: int, secret: bytes) -> Any:
+    """Call `make_up_report` with the parts of its task."""
+    from solvent.ml.adversaries.verifiers import make_up_report  # its own imports need this module
+
+    return _accepting(make_up_report)(reporter, task_id, spec, proof, segment, secret)
 
 
 def accept_parts(kind: type) -> None:
