@@ -59,7 +59,7 @@ from solvent.ml.workers.solving.publishing import Heartbeats, Publisher
 from solvent.ml.workers.solving.training import Trainer
 from solvent.ml.workers.telemetry.metrics import TaskProgress
 from solvent.ml.workers.tolerant.challenges import answer_reports, find_next_accusation
-from solvent.ml.workers.tolerant.training import TRAINED_EXACTLY, train_tolerantly
+from solvent.ml.workers.tolerant.training import may_train_tolerantly, train_tolerantly
 from solvent.pacing import due_at
 from solvent.proven import read_task
 from solvent.runtime.codec import encode
@@ -369,8 +369,7 @@ class Solver(HasStrategy):
 
     def _train_by_mode(self, trainer: Trainer, task: Task) -> bool:
         """Train with PyTorch's kernels while the task allows them and that is safe, and otherwise exactly."""
-        notes = self.auditor.result_cache
-        if task.spec.mode == tasks.TOLERANT and notes.read(trainer.task_inputs.task, TRAINED_EXACTLY) is None:
+        if may_train_tolerantly(self.auditor, trainer.task_inputs.task, task):
             return train_tolerantly(self.auditor, trainer, task)
         if trainer.runner is not trainer.task_inputs.trainer:  # it computes on a cluster
             return trainer.train()

@@ -30,7 +30,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.proofs.appointments import MAXIMUM_BOARD
-from solvent.runtime.pallets.tasks import Task, TaskSpec, segment_count
+from solvent.runtime.pallets.tasks import TOLERANT, Task, TaskSpec, segment_count
 from solvent.runtime.pallets.tasks.pricing import count_audited
 from solvent.runtime.vm.tolerance import judge_figures
 
@@ -50,6 +50,11 @@ MAXIMUM_RISK = 0.15
 """The largest expected loss, as a part of the fee."""
 TRAINED_EXACTLY = "exactly"
 """The cache entry which records that PyTorch's kernels are too inexact for a tolerant task."""
+
+
+def may_train_tolerantly(auditor: Auditor, task_id: bytes, task: Task) -> bool:
+    """Return whether a task allows PyTorch's kernels, and they have not proved too inexact for it."""
+    return task.spec.mode == TOLERANT and auditor.result_cache.read(task_id, TRAINED_EXACTLY) is None
 
 
 def train_tolerantly(auditor: Auditor, trainer: Trainer, task: Task) -> bool:
