@@ -49,7 +49,7 @@ from solvent.ml.workers.inputs.private_tasks import (
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
-from solvent.ml.workers.service.agenda import Attempts, do_first, plan_jobs, start_jobs
+from solvent.ml.workers.service.agenda import Assignments, Attempts, do_first, do_unless, plan_jobs, start_jobs
 from solvent.ml.workers.service.jobs import ThreadedJobs, Work
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
@@ -102,6 +102,7 @@ class Solver(HasStrategy):
         self._deliveries: dict[bytes, dict[bytes, str]] = {}
         """Task -> the ``uploads`` of `deliver`."""
         self._attempts = Attempts()
+        self._assignments = Assignments()
         self._untrained: dict[bytes, Task] = {}
         """Accepted tasks that may still need training, nearest deadline first."""
         self._published: set[bytes] = set()
@@ -121,9 +122,11 @@ class Solver(HasStrategy):
 
     def turn(self) -> bool:
         """Begin what is due for each of this worker's tasks, for disputes first, and then by deadline."""
+        block = self.session.chain.head().number
         task_ids = refresh_registration(self.session, ROLE, self.offer)
         own_tasks = self._read_own_tasks(task_ids)
         self._forget(self._attempts.update(own_tasks))
+        self._assignments.update(own_tasks, block)
         self.session.metrics.duties |= {task_id: FINED_FOR.get(task.status, "") for task_id, task in own_tasks.items()}
 
         by_deadline = sorted(own_tasks.items(), key=lambda pair: pair[1].deadline)
@@ -156,7 +159,7 @@ class Solver(HasStrategy):
             return False
         handlers: dict[Action, Callable[[bytes, Task], bool]] = {
             "accept": self._accept,
-            "train": self._train,
+            "train": self._train_while_own,
             "answer reports": self._answer_reports,
             "defend": self._defend,
             "deliver states": self._deliver,
@@ -179,7 +182,7 @@ class Solver(HasStrategy):
         for task_id, task in list(self._untrained.items()):
             if task_id in self._task_inputs:
                 with due_at(task.deadline):
-                    self.session.jobs.run(task_id, partial(self._train, task_id, task), True)
+                    self.session.jobs.run(task_id, partial(self._train_while_own, task_id, task), True)
 
     def _serve_states(self, task_ids: list[bytes]) -> None:
         """Upload the states of these tasks that somebody asks for."""
@@ -265,6 +268,10 @@ class Solver(HasStrategy):
         samples = task.spec.data.sample_count
         self.session.log.event("accepted", task=task_id.hex(), steps=task.spec.steps, samples=samples)
         return True
+
+    def _train_while_own(self, task_id: bytes, task: Task) -> bool:
+        """Train a task, and stop at the next step once a turn finds that the chain has taken it away."""
+        return do_unless(partial(self._assignments.is_lost, task_id), partial(self._train, task_id, task))
 
     def _train(self, task_id: bytes, task: Task) -> bool:
         """Train a task and register its proof. Only other threads talk to the node until the last step is done."""

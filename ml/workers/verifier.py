@@ -22,7 +22,7 @@ from solvent.ml.workers.duties import AUDIT_ACTIONS, Action, Duty, list_audit_du
 from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
 from solvent.ml.workers.resources.limits import TaskRefused
-from solvent.ml.workers.service.agenda import Attempts, do_first, plan_jobs, start_jobs
+from solvent.ml.workers.service.agenda import Assignments, Attempts, do_first, plan_jobs, start_jobs
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.ml.workers.service.session import Session, read_options
@@ -70,6 +70,7 @@ class Verifier(HasStrategy):
         self.profiling = Auditor(session)
         """Measures tolerant tasks before they are trained."""
         self._attempts = Attempts()
+        self._assignments = Assignments()
         self._urgent: set[bytes] = set()
         """The tasks in which other replays must give way (`_is_urgent`)."""
         self.strategy = strategy
@@ -77,10 +78,12 @@ class Verifier(HasStrategy):
 
     def turn(self) -> bool:
         """Begin what is due for each of this worker's audits and profiles."""
+        block = self.session.chain.head().number
         task_ids = refresh_registration(self.session, ROLE, self.offer)
         read = self.session.chain.read
         own_tasks: dict[bytes, Task] = {task_id: task for task_id in task_ids if (task := read(tasks.TASKS, task_id))}
         self._forget(self._attempts.update(own_tasks))
+        self._assignments.update(filter(self._read_audit, own_tasks), block)
         self.session.prefetch(
             profiles.PROFILES, (profiles.ProfileKey(task_id, self.session.account) for task_id in task_ids)
         )
@@ -137,7 +140,10 @@ class Verifier(HasStrategy):
         }
         actions = {action: handlers[action] for action in AUDIT_ACTIONS[audit.status]}
         with downloading_before(self.session, audit.deadline) if audit.status == OPENED else nullcontext():
-            return self.auditor.try_in_order(self.demander, proved, actions, lambda: proved.id in self._urgent)
+            return self.auditor.try_in_order(self.demander, proved, actions, partial(self._must_stop, proved.id))
+
+    def _must_stop(self, task_id: bytes) -> bool:
+        return task_id in self._urgent or self._assignments.is_lost(task_id)
 
     def _open_dispute(self, proved: ProvedTask, audit: Audit) -> bool:
         self.auditor.open_dispute(proved.id, audit.failed[0])

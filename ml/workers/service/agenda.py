@@ -94,7 +94,7 @@ def _try_each(duties: Iterable[Work], stops_early: bool) -> bool:
 
 
 def do_unless(must_stop: Callable[[], bool], work: Work) -> bool:
-    """Do work whose replays give way at their next step once it ``must_stop``. Return whether anything was done."""
+    """Do a replay or a training, and end it at the next step once it ``must_stop``. Return whether anything was done."""
     if must_stop():
         return False
     try:
@@ -115,3 +115,20 @@ class Attempts:
         before = self._known
         self._known = {task_id: (task.submitter, task.attempt, task.pooled) for task_id, task in tasks.items()}
         return {task_id for task_id, attempt in self._known.items() if before.get(task_id, attempt) == attempt}
+
+
+class Assignments:
+    """The tasks that a worker still has to compute for. Mutable; turns write it, and any thread may read."""
+
+    def __init__(self) -> None:
+        self._seen_at: dict[bytes, int] = {}
+        """Task -> the block whose state last showed it as this worker's."""
+
+    def update(self, task_ids: Iterable[bytes], block: int) -> None:
+        """Note the worker's tasks as of a block. An older block takes none away: its node may be catching up."""
+        later = {task_id: seen_at for task_id, seen_at in self._seen_at.items() if seen_at > block}
+        self._seen_at = dict.fromkeys(task_ids, block) | later
+
+    def is_lost(self, task_id: bytes) -> bool:
+        """Return whether the chain has ended this worker's job on a task."""
+        return task_id not in self._seen_at

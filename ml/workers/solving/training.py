@@ -14,6 +14,7 @@ from pathlib import Path
 
 import numpy as np
 
+from solvent.ml.training.cancellation import stop_if_cancelled
 from solvent.ml.training.checkpoints.checkpoint_writer import CheckpointWriter
 from solvent.ml.training.checkpoints.loss_log import LossLog
 from solvent.ml.training.proof import checkpoint_steps
@@ -88,6 +89,7 @@ class Trainer:
             if self.stopped():
                 self.log.event("stopped_training", step=step)
                 return False
+            stop_if_cancelled()
             saver.check()
             segment_end = checkpoints[bisect_right(checkpoints, step)]
             step, losses = self._run_burst(step, first + 1 if step == first else segment_end)
