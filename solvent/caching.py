@@ -22,7 +22,7 @@ from solvent.extrinsics.signer import ERA_BLOCKS, Signer, Submitted
 from solvent.outcomes import Outcome, decode_entry
 from solvent.pacing import NOW, due_at
 from solvent.runtime.block import Header, extrinsic_hash, header_hash, sign_extrinsic
-from solvent.runtime.codec import encode
+from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.pallets import system
 from solvent.runtime.state import Map, Value
@@ -188,6 +188,15 @@ class CachingClient(Client):
     def _read_nonce(self, signer: bytes) -> int:
         """Return the nonce that the chain expects. It is not cached, or each change would wake a worker."""
         return super().read(system.NONCES, signer) or 0
+
+    def submit_first(self, secret_key: bytes, pallet: str, args: Record) -> Submitted | None:
+        """Submit an operational call in place of the signer's first waiting extrinsic, as `overtake` does.
+
+        :returns: None if no extrinsic waits, or the pool refuses the call.
+        """
+        signed = self._signer.sign(secret_key, pallet, args, tip=0)
+        submitted = self.overtake(secret_key, signed)
+        return None if submitted is signed else submitted
 
     def overtake(self, secret_key: bytes, submitted: Submitted) -> Submitted:
         """Sign a waiting operational call again, with the nonce of the signer's first extrinsic that is in no block.

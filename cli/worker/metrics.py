@@ -34,6 +34,10 @@ class WorkerCollector:
         info.add_metric([self._role, session.address], 1)
         yield info
         yield _gauge("node_is_away", "1 if the node is unreachable", metrics.node_is_away)
+        lease = metrics.lease
+        if lease is not None:
+            yield _gauge("last_seen_block", "The block in which the lease was last renewed; 0 if never", lease.block)
+            yield _gauge("ask_has_lapsed", "1 if the ask has lapsed, and is not yet resumed", lease.has_lapsed)
         if self._monitor is not None:
             yield from _troubles(self._monitor)
         yield from self._money()

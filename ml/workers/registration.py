@@ -13,6 +13,7 @@ from solvent.ml.workers.resources.compute import Supply
 from solvent.ml.workers.resources.limits import UNLIKELY_REACHED
 from solvent.ml.workers.service.departure import record_departure
 from solvent.ml.workers.service.jobs import ThreadedJobs
+from solvent.ml.workers.service.renewal import renew_when_due
 from solvent.ml.workers.service.session import CallFailed, Chain, HasLeft, Session
 from solvent.proxies import find_proxy
 from solvent.runtime.errors import SolventError
@@ -20,9 +21,12 @@ from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.tasks.speed import speed_in_gas, speed_in_operations
-from solvent.runtime.pallets.workers import consent
+from solvent.runtime.pallets.workers import consent, presence
 from solvent.runtime.pallets.workers.storage import Worker
 from solvent.runtime.releases.versions import worker_version
+
+LAPSED = "the ask had lapsed, without a fine, because this worker did not renew it in time"
+MISSED_ACCEPTANCE = "the chain paused it because this worker missed an acceptance"
 
 
 class BondNotPossible(SolventError):
@@ -87,11 +91,12 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
         _register(session, role, offer, limits)
         _state_terms(session, terms)
     else:
-        has_changed = _renew(session, record, offer, limits)
+        has_lapsed = session.has_lapsed(role)
+        has_changed = _update_offer(session, record, offer, limits)
         if not has_changed:
             return record
         if is_paused_by_chain and offer.capacity:
-            session.log.warn("ask_resumed", reason="the chain paused it because this worker missed an acceptance")
+            session.log.warn("ask_resumed", reason=LAPSED if has_lapsed else MISSED_ACCEPTANCE)
 
     updated: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
     if updated is None:
@@ -145,7 +150,7 @@ def _fit_to_cluster(session: Session, supply: Supply, offer: Offer) -> Offer:
     return replace(offer, capacity=capacity, speed=promised if offer.measures_speed else offer.speed)
 
 
-def _renew(session: Session, record: Worker, offer: Offer, limits: Sequence[workers.SetLimits]) -> bool:
+def _update_offer(session: Session, record: Worker, offer: Offer, limits: Sequence[workers.SetLimits]) -> bool:
     """Update what differs from the offer, and return whether anything did. It takes one turn and sets the ask last: a
     pause that lasted to the next turn would be taken for the operator's wish."""
     if limits:
@@ -296,6 +301,7 @@ def refresh_registration(session: Session, role: str, offer: Offer) -> tuple[byt
     """Ensure the registration, and return the current tasks. Their reservations stay, and ended tasks are logged with
     their earnings."""
     _watch_cap(session)
+    renew_when_due(session, role)  # first, since the calls below may be outbid or unaffordable
     record = _register_or_continue(session, role, offer)
     session.metrics.record = record
     session.prefetch(tasks.TASKS, record.jobs)
@@ -351,6 +357,9 @@ def report_end(session: Session, task_id: bytes) -> None:
     session.metrics.ended[task.status] += 1
     duty = session.metrics.duties.pop(task_id, "")
     fine = {"missed": duty} if duty and slashed > 0 else {}
+    deadline = session.metrics.compute_deadlines.pop(task_id, 0)
+    if fine and session.metrics.lease is not None and session.chain.read(system.CLOCK) < deadline:
+        fine["reason"] = presence.FELL_SILENT
     session.log.event("task_over", task=task_id.hex(), status=task.status, earned=earned, slashed=slashed, **fine)
 
 

@@ -127,7 +127,6 @@ class Solver(HasStrategy):
         own_tasks = self._read_own_tasks(task_ids)
         self._forget(self._attempts.update(own_tasks))
         self._assignments.update(own_tasks, block)
-        self.session.metrics.duties |= {task_id: FINED_FOR.get(task.status, "") for task_id, task in own_tasks.items()}
 
         by_deadline = sorted(own_tasks.items(), key=lambda pair: pair[1].deadline)
         self._untrained = {task_id: task for task_id, task in by_deadline if task.status == TRAINING}
@@ -144,6 +143,8 @@ class Solver(HasStrategy):
     def _list_duties(self, entry: TaskEntry) -> Iterator[Duty]:
         """Reserve room for a task that this worker owes, and yield its duties."""
         task = entry.task
+        self.session.metrics.duties[entry.id] = FINED_FOR.get(task.status, "")
+        self.session.metrics.compute_deadlines[entry.id] = task.deadline if task.status == TRAINING else 0
         if task.status != ASSIGNED and task.status in LIVE:
             self._admit(entry.id, task)
         yield from list_solver_duties(task)

@@ -100,6 +100,8 @@ class Verifier(HasStrategy):
         if audit is None:
             return
         self.session.metrics.duties[entry.id] = FINED_FOR.get(audit.status, "")
+        is_only_replaying = audit.status == OPENED and entry.task.status != tasks.TaskStatus.DISPUTED
+        self.session.metrics.compute_deadlines[entry.id] = audit.deadline if is_only_replaying else 0
         if audit.status in OWED:
             self.auditor.resume(entry.id, entry.spec, len(audit.required))
         if audit.status in AUDIT_ACTIONS:

@@ -9,5 +9,6 @@
 - `network.NetworkMarket` is for forks, finality and upgrades.
 
 On a ``PalletMarket``, ``set_conduct(name, matmul_blocks=30)`` makes a worker's jobs last for blocks. ``restart`` kills
-it in mid-step, and can change its limits or delete its files.
+it in mid-step, and can change its limits or delete its files. ``set_conduct(name, offline=True)`` suspends its machine
+without notice: it neither computes nor renews its lease.
 """

@@ -17,7 +17,7 @@ from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.chain import NEVER, Act, MemoryChain, Sent
 from solvent.bench.market.harness.holder import Holder, Validator
 from solvent.bench.market.harness.market import Market, W
-from solvent.bench.market.harness.players import Hosts, NotifyingEventLog, Player, PlayerConnection
+from solvent.bench.market.harness.players import BlockTimer, Hosts, NotifyingEventLog, Player, PlayerConnection
 from solvent.bench.market.harness.rules import VALIDATORS, Overrides, Rules
 from solvent.bench.market.harness.slow_jobs import SlowJobs
 from solvent.bench.market.harness.tasks import PRICE, Order, TaskTerms, build_order, build_task, key_of, trace_start
@@ -152,7 +152,7 @@ class PalletMarket(Market):
         self.chain.proxy_keys.update(keys)
 
     def session(self, name: str, *args: Any, **options: Any) -> Session:
-        session = super().session(name, *args, **options)
+        session = replace(super().session(name, *args, **options), wake_timer=self.players[name].timer)
         if slow_jobs := self.players[name].slow_jobs:
             session = replace(session, cluster=slow_jobs)
         key = self.chain.proxy_keys.get(name)
@@ -196,6 +196,7 @@ class PalletMarket(Market):
     def _restart(self, name: str) -> None:
         player = self.players[name]
         player.stop()
+        player.timer = BlockTimer(self.chain)
         matmul_blocks = player.conduct.matmul_blocks
         player.slow_jobs = SlowJobs(self.chain, matmul_blocks) if matmul_blocks else None
         before = getattr(player, "worker", None)
@@ -302,7 +303,8 @@ class PalletMarket(Market):
         self._wake_readers()
         if not self._queued and not any(player.is_busy for player in self._present()):
             next_block = min([limit, *(player.due for player in self._present())])
-            max_blocks = next_block - self.number - 1
+            next_height = min((player.timer.height for player in self._present()), default=NEVER)
+            max_blocks = min(next_block - self.number - 1, next_height - self.clock)
             if any(player.retries for player in self._present()):
                 market = self.rules.workers.parameters(self.state)
                 halfway = min((self.chain.next_deadline() - self.clock) // 2, MAX_SKIP)
@@ -324,10 +326,12 @@ class PalletMarket(Market):
         return [player for player in self.players.values() if not player.conduct.offline]
 
     def _wake_readers(self) -> None:
-        """Wake the players that have read something which has changed since, other than the clock."""
+        """Wake the players that have read something which has changed since, other than the clock, or whose timer
+        has run out."""
+        clock = self.clock
         changed = self.chain.changed - CLOCKS
         self.chain.changed.clear()
         for player in self.players.values():
             read = player.connection.recorder.read
-            player.is_busy = player.is_busy or not changed.isdisjoint(read)
+            player.is_busy = player.is_busy or player.timer.height <= clock or not changed.isdisjoint(read)
             player.retries = player.retries or not CLOCKS.isdisjoint(read)

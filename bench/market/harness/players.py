@@ -24,6 +24,7 @@ from solvent.bench.market.harness.slow_jobs import SlowJobs
 from solvent.bench.market.harness.storage import Recorder
 from solvent.client import NO_KEY, Outcome, SubmissionRefused
 from solvent.errors import WouldFail
+from solvent.extrinsics.balance_checks import Reader
 from solvent.ml.adversaries.cheats import Forger, train_segment
 from solvent.ml.adversaries.silence import KeptSilent
 from solvent.ml.adversaries.solvers import SolverStrategy, UnsharedBlobs
@@ -38,6 +39,7 @@ from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.resources.limits import BLOBS
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.session import HasLeft, Session, Worker
+from solvent.ml.workers.service.wakeups import WakeTimer
 from solvent.ml.workers.solving.training import initial_state
 from solvent.ml.workers.telemetry.event_log import EventLog, Field, format_error
 from solvent.outcomes import describe_failure
@@ -208,10 +210,32 @@ class PlayerConnection(Connection):
         return root in self.blobs and not self.hosts.of[root] <= self.hosts.offline
 
 
+class BlockTimer(WakeTimer):
+    """A timer that waits for clock heights, since blocks take no seconds here. Mutable."""
+
+    def __init__(self, chain: MemoryChain) -> None:
+        super().__init__()
+        self._chain = chain
+        self.height = NEVER
+        """The clock height after which the worker wants a turn."""
+
+    def begin(self) -> None:
+        super().begin()
+        self.height = NEVER
+
+    def has_reached(self, chain: Reader, height: int) -> bool:
+        # Not through the player's connection, or it would get a turn in every block.
+        if self._chain.clock >= height:
+            return True
+        self.height = min(self.height, height)
+        return False
+
+
 class Player(InlineJobs):
     """A worker, its connection, and the runner of its jobs. Mutable."""
 
     worker: Worker
+    timer: BlockTimer
 
     def __init__(
         self, connection: PlayerConnection, role: str, build: Callable[..., Worker], options: dict[str, Any]

@@ -40,7 +40,7 @@ from solvent.runtime.codec import Record
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.executive import Failure
-from solvent.runtime.pallets import disputes, profiles, system, tasks
+from solvent.runtime.pallets import disputes, profiles, system, tasks, workers
 from solvent.runtime.pallets.proofs import Proof
 
 POLL_SECONDS = 0.2
@@ -217,11 +217,24 @@ class Session:
     def _wait(self, submitted: Any, pallet: str, args: Record, held_up_at: float) -> Outcome:
         """Wait for a call's block. Anybody can keep this account's ordinary calls, such as heartbeats, out of blocks by
         outbidding them, while the clock runs. So a duty does not stay behind those."""
-        if isinstance(self.chain, CachingClient) and _may_overtake(pallet, args):
+        if isinstance(self.chain, CachingClient) and self._may_overtake(pallet, args):
             with suppress(WaitTimedOut):
                 return self.chain.wait(submitted, timeout=max(held_up_at - time.monotonic(), 0.0))
             submitted = self.chain.overtake(self.secret_key, submitted)
         return self.chain.wait(submitted)
+
+    def _may_overtake(self, pallet: str, args: Record) -> bool:
+        """Return whether a call can be operational, and a second copy does no harm."""
+        if isinstance(args, disputes.Commit | profiles.Commit):  # a second commitment loses its bond
+            return False
+        if isinstance(args, workers.SetAsk):
+            return self.has_lapsed(args.role)
+        return bool(registry.BY_NAME[pallet].call_of(args).operational)
+
+    def has_lapsed(self, role: str) -> bool:
+        """Return whether this account's ask has lapsed."""
+        lease: workers.Lease | None = self.chain.read(workers.LEASES, (self.account, role))
+        return lease is not None and lease.has_lapsed
 
     def _send(self, pallet: str, args: Record, anchor: Header | None = None) -> Any:
         """Submit a call after a dry run, which raises `CallFailed` before a fee is paid. Dispute moves, whose clock
@@ -232,6 +245,14 @@ class Session:
             return send(self.chain, self.secret_key, pallet, args, anchor=anchor, is_routine=is_routine)
         except WouldFail as error:
             raise CallFailed(f"{name}: {error}") from None
+        except SubmissionRefused:
+            # Outbid calls may fill this account's places in the pool, or hold up a copy from before a restart.
+            shows_presence = isinstance(args, workers.Renew | workers.SetAsk) and self._may_overtake(pallet, args)
+            if shows_presence and isinstance(self.chain, CachingClient):
+                submitted = self.chain.submit_first(self.secret_key, pallet, args)
+                if submitted is not None:
+                    return submitted
+            raise
 
     def post(self, pallet: str, args: Record) -> None:
         """Submit a call that nothing depends on, unless it would fail, without waiting. Its fee is counted later."""
@@ -259,13 +280,6 @@ class Session:
                     self.metrics.pending_calls.append(pending)
             except ExtrinsicExpired:
                 continue
-
-
-def _may_overtake(pallet: str, args: Record) -> bool:
-    """Return whether a call can be operational, and a second copy does no harm. A second commitment loses its bond."""
-    if isinstance(args, disputes.Commit | profiles.Commit):
-        return False
-    return bool(registry.BY_NAME[pallet].call_of(args).operational)
 
 
 def read_options(session: Session, task_id: bytes) -> tasks.Options:

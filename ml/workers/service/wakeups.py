@@ -15,6 +15,7 @@ from typing import Any
 
 from solvent.caching import CachingClient
 from solvent.client import Client, ClientError, RateLimited, RpcFailed
+from solvent.extrinsics.balance_checks import Reader
 from solvent.outcomes import bytes_of_hex
 from solvent.pacing import NOW, due_at
 from solvent.runtime.pallets import (
@@ -38,9 +39,11 @@ UNREMARKABLE = (
     *("progress", "curves"),
     *("_nodes", "_next_node", "_versions", "_offers", "_obsolete"),
     *("replays", "from_reserve", "first_commitment"),
+    *("leases", "lease_checks", "watches", "silence_checks", "required_at", "knowledge_swept"),
 )
 """Endings of the names of what changes without making anything due: the queues' own notes, heartbeats, the trees of the
-sortition, and what changes only together with a dispute or a profile. A subscription may watch 100 items at most."""
+sortition, what changes only together with a dispute or a profile, and presence: each renewal would wake all workers,
+and a lapse or a replacement also changes the worker's record. A subscription may watch 100 items at most."""
 RECONNECT_SECONDS = 1.0
 """The pause before subscribing again. It doubles up to `LONGEST_PAUSE` while no node answers."""
 LONGEST_PAUSE = 30.0
@@ -78,6 +81,13 @@ class WakeTimer:
         moment = time.monotonic() + seconds
         with self._lock:
             self.due = min(self.due, moment)
+
+    def has_reached(self, chain: Reader, height: int) -> bool:
+        """Return whether the chain's clock has reached a height. If not, request a turn for when it should have."""
+        blocks_left: int = height - chain.read(system.CLOCK)
+        if blocks_left > 0:
+            self.within(blocks_left * chain.read(system.PARAMETERS).block.slot_milliseconds / 1000)
+        return blocks_left <= 0
 
 
 class Notifications:

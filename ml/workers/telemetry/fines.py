@@ -12,6 +12,7 @@ from solvent.following import timeline
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Reason
 from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, DUTIES
+from solvent.runtime.pallets.workers.presence import FELL_SILENT
 
 PAGE = 50
 UNKNOWN = "unknown"
@@ -22,7 +23,7 @@ REASONS = {
     "witness_forfeited": "lost a bet on a witness",
 }
 """An entry of a task's timeline -> why somebody lost money in its block."""
-MISSED = [duty.missed for duty in DUTIES]
+MISSED = [FELL_SILENT, *(duty.missed for duty in DUTIES)]
 
 
 @dataclass(frozen=True)

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from solvent.amounts import format_amount, show_amount
+from solvent.runtime.pallets.workers.presence import FELL_SILENT
 
 BALANCES = frozenset({"bond", "max_stake"})
 """Amounts that are shown exactly."""
@@ -85,6 +86,8 @@ def _quantity(key: str, value: object) -> str:
 
 
 def _end_sentence(fields: Mapping[str, object]) -> str:
+    if fields.get("reason") == FELL_SILENT:
+        return "Lost task {task}, because the chain had not heard from this worker for too long; fined {slashed}."
     if "missed" in fields:
         return "Missed the deadline to {missed} task {task}; fined {slashed}."
     if fields["slashed"]:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from solvent.outcomes import Outcome
-from solvent.runtime.pallets.workers import SetTerms, Worker
+from solvent.runtime.pallets.workers import Lease, SetTerms, Worker
 
 
 @dataclass(frozen=True)
@@ -49,11 +49,15 @@ class Metrics:
     """The total earnings and costs of these tasks when they were last reported."""
     duties: dict[bytes, str] = field(default_factory=dict)
     """Task -> what was last due from this worker, as in "accept"; empty if a fine cannot be the reason for a loss."""
+    compute_deadlines: dict[bytes, int] = field(default_factory=dict, kw_only=True)
+    """Task -> the deadline of the training or replay that was last due, or 0. A fine before it is for silence."""
     ended: Counter[str] = field(default_factory=Counter)
     """Status in which a task ended for this worker -> how many."""
     progress: dict[bytes, TaskProgress] = field(default_factory=dict)
     record: Worker | None = None
     """What the chain says of the worker; whistleblowers have no record."""
+    lease: Lease | None = field(default=None, kw_only=True)
+    """Its lease, on a chain that has those."""
     terms: SetTerms | None = None
     """What the worker's offer agrees to, whether the chain knows that or not."""
     paused: int | None = None

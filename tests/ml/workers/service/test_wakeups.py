@@ -15,7 +15,7 @@ from solvent.ml.workers.service.session import Session, run
 from solvent.ml.workers.service.wakeups import Notifications, watched_prefixes
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.rpc.methods.subscriptions import MAX_KEYS
-from solvent.runtime.pallets import system, tasks
+from solvent.runtime.pallets import system, tasks, workers
 from tests.scenarios.market import DirectChain, InlineJobs
 from tests.support.chain import secret_key_of
 from tests.support.node import running_node
@@ -65,6 +65,10 @@ class RecordingWorker:
             self.session.wake_timer.within(5.0)
         elif act == "asks for the clock":
             self.session.clock()
+        elif act == "awaits a height":
+            chain = self.session.chain
+            blocks = 12_000 // chain.read(system.PARAMETERS).block.slot_milliseconds
+            assert not self.session.wake_timer.has_reached(chain, chain.read(system.CLOCK) + blocks)
         return act == "works"
 
     def leave(self) -> None:
@@ -92,7 +96,7 @@ def test_a_worker_polls_in_case_a_notification_was_lost(monkeypatch: pytest.Monk
 
 @pytest.mark.parametrize(
     ("act", "next_turn"),
-    [("works", 0.0), ("puts off", 5.0), ("asks for the clock", 2.0)],
+    [("works", 0.0), ("puts off", 5.0), ("asks for the clock", 2.0), ("awaits a height", 12.0)],
 )
 def test_a_worker_wakes_when_what_it_waits_for_may_have_arrived(
     monkeypatch: pytest.MonkeyPatch, act: str, next_turn: float
@@ -148,5 +152,7 @@ def test_constantly_changing_state_wakes_no_worker() -> None:
     watched = watched_prefixes()
     assert len(watched) <= MAX_KEYS, "nodes would refuse the subscription, and workers would poll"
     assert "0x" + tasks.TASKS.prefix.hex() in watched
+    assert "0x" + workers.PAUSED.prefix.hex() in watched
+    assert "0x" + workers.LEASES.prefix.hex() not in watched
     assert "0x" + tasks.PROGRESS.prefix.hex() not in watched
     assert "0x" + tasks.TURNS.cursor.key.hex() not in watched
