@@ -10,7 +10,7 @@ from solvent.runtime.block import Header, Seal, Slot, seal_message
 from solvent.runtime.codec import replace
 from solvent.runtime.crypto import public_key, sign
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import balances, offences, randomness, session, staking, system
+from solvent.runtime.pallets import balances, nonces, offences, randomness, session, staking, system
 from solvent.runtime.pallets.session.members import commit_members
 from solvent.runtime.pallets.session.rotation import begin_block
 from solvent.runtime.pallets.staking.presence import note_next_turn, record_presence, seat_members
@@ -95,6 +95,7 @@ def keys_and_stakes(world: World) -> Iterator[Case]:
     world.write(lambda state: genesis.append(system.GENESIS_HASH.get(state)))
     fresh = secret_key_of(CANDIDATES + 1)
     possession = sign(fresh, session.possession_message(genesis[0], last))
+    world.write(lambda state: put_used_keys(state, last))
     yield Case("session.set_keys", call(last, session.SetKeys(public_key(fresh), possession)))
     yield Case("session.purge_keys", call(last, session.PurgeKeys()))
     yield Case("staking.bond", call(fat.CHALLENGER, staking.Bond(STAKE)))
@@ -112,6 +113,18 @@ def keys_and_stakes(world: World) -> Iterator[Case]:
     world.write(free)
     yield Case("staking.unbond", call(last, staking.Unbond(STAKE)))
     yield Case("staking.withdraw", call(newcomer, staking.Withdraw()))
+
+
+def put_used_keys(state: State, owner: bytes) -> None:
+    """Give a validator two session keys whose nonces must be pruned, on a chain that has pruned others."""
+    old = public_key(secret_key_of(CANDIDATES + 2))
+    keys = session.KEYS.get(state, owner)
+    assert keys is not None
+    session.KEYS.put(state, owner, replace(keys, old=old))
+    session.KEY_OWNERS.put(state, old, owner)
+    nonces.FIRST.put(state, 1)
+    for key in (old, keys.key):
+        system.NONCES.put(state, key, 1)
 
 
 def equivocations(world: World) -> Iterator[Case]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from solvent.runtime import crypto
 from solvent.runtime.codec import AccountId, Record, Signature, encode
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import system
+from solvent.runtime.pallets import nonces, system
 from solvent.runtime.pallets.session.members import require_sessions
 from solvent.runtime.pallets.session.storage import (
     INDEX,
@@ -58,12 +58,13 @@ def set_keys(ctx: Context, origin: AccountId, args: SetKeys) -> None:
         settled = keys.effective <= INDEX.get(state) + 1  # in use, or announced for the next session
         if settled:
             old = keys.key
-            KEY_OWNERS.delete(state, keys.old)
+            _retire(ctx, keys.old)
         else:
             old = keys.old
-            KEY_OWNERS.delete(state, keys.key)
+            _retire(ctx, keys.key)
     KEYS.put(state, origin, Keys(old=old, key=args.key, effective=effective))
     KEY_OWNERS.put(state, args.key, origin)
+    nonces.on_opened(state, args.key)
     ctx.deposit(KeysSet(account=origin, key=args.key, effective=effective))
 
 
@@ -78,8 +79,15 @@ def purge_keys(ctx: Context, origin: AccountId, args: PurgeKeys) -> None:
     KEYS.delete(ctx.state, origin)
     KNOWN_RULES.delete(ctx.state, origin)
     for key in (keys.old, keys.key):
-        KEY_OWNERS.delete(ctx.state, key)
+        _retire(ctx, key)
     ctx.deposit(KeysPurged(account=origin))
+
+
+def _retire(ctx: Context, key: bytes) -> None:
+    """Remove a session key. It signs free calls without an account, so nothing else would prune its nonce."""
+    KEY_OWNERS.delete(ctx.state, key)
+    if system.NONCES.contains(ctx.state, key):
+        nonces.on_closed(ctx, key)
 
 
 def possession_message(genesis_hash: bytes, account: bytes) -> bytes:
