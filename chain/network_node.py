@@ -16,6 +16,7 @@ from typing import Literal
 from solvent.chain.consensus.evidence import EvidenceBook
 from solvent.chain.consensus.finality import Finality, FinalityBroken, FinalityEffect, FinalizeBlock, Outdated
 from solvent.chain.consensus.keyring import Keyring
+from solvent.chain.consensus.presence import PresenceNotice, PresenceReporter
 from solvent.chain.consensus.slot_author import SlotAuthor
 from solvent.chain.consensus.slots import SlotClock
 from solvent.chain.effects import Commit, Effect, Judge, NewBest, NewFinalized, Punish
@@ -56,9 +57,11 @@ from solvent.runtime.pallets.offences import HeaderEquivocation
 
 WIPE_BATCH_SIZE = 2048
 
-NodeEffect = Effect | Imported | Missing | Equivocation | FinalityEffect | WarpRefused | CheckpointEffect
+NodeEffect = (
+    Effect | Imported | Missing | Equivocation | FinalityEffect | WarpRefused | CheckpointEffect | PresenceNotice
+)
 """Internal effects. Callers get only `Effect`, `Equivocation`, `ReportEquivocation`, `KeyInUse`, `FinalityBroken`,
-`WarpRefused` and `CheckpointEffect`."""
+`WarpRefused`, `CheckpointEffect` and `PresenceNotice`."""
 Step = Callable[[float], list[NodeEffect]]
 _VERDICTS: dict[bool | None, Literal["accept", "ignore", "reject"]] = {True: "accept", False: "ignore", None: "reject"}
 
@@ -106,6 +109,7 @@ class ChainNode:
         self._finality_requests = FinalityRequests(ledger, self.finality, self.requests)
         self.evidence = EvidenceBook(ledger)
         self.author = SlotAuthor(ledger, pool, self.clock, self.keys, self.evidence)
+        self._presence = PresenceReporter(ledger, pool, self.propagation, self.clock, self.keys)
         self._started_at = ledger.head_number
         self._todo: deque[Step] = deque()
         self._is_advance_due = False
@@ -391,6 +395,7 @@ class ChainNode:
             steps.append(self._end_quiet_period)
         elif not self.is_behind:
             self.author.on_time(now, self.importer.is_overloaded(now))
+            steps.append(lambda later: [*self._presence.on_time(later)])
         return self._run(now, *steps)
 
     def _end_quiet_period(self, now: float) -> list[NodeEffect]:

@@ -17,6 +17,7 @@ import trio
 
 from solvent.chain.consensus.finality import FinalityBroken
 from solvent.chain.consensus.keyring import KeyInUse, Keyring
+from solvent.chain.consensus.presence import PresenceNotice
 from solvent.chain.consensus.signing_memory import signing_memory
 from solvent.chain.consensus.slots import is_primary
 from solvent.chain.effects import Ask, Commit, Judge, Leave, NewBest, NewFinalized, Publish, Punish, ReportDefect
@@ -545,7 +546,7 @@ class NetworkNode(BaseNode):
                 logger.warning("%s", reason)  # its next answer may agree
             case WarpRefused(reason) | CheckpointConflict(reason):
                 self.fail(CheckpointNeeded(reason))
-            case CheckpointUnchecked(reason):
+            case CheckpointUnchecked(reason) | PresenceNotice(reason):
                 logger.warning("%s", reason)
             case _:
                 logger.debug("no handler for %s", effect)

@@ -38,6 +38,10 @@ class Keyring:
     def public_keys(self) -> tuple[bytes, ...]:
         return tuple(self._signers)
 
+    @property
+    def signers(self) -> tuple[SlotSigner, ...]:
+        return tuple(self._signers.values())
+
     def add(self, signer: SlotSigner) -> None:
         """Sign with this key, too, in every set that has it from the next one on."""
         self._signers[signer.public] = signer

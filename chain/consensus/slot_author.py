@@ -24,13 +24,12 @@ from solvent.runtime.block import Header, Slot, slot_of
 from solvent.runtime.codec import U63, decode, encode
 from solvent.runtime.errors import InvalidBlock
 from solvent.runtime.pallets import randomness, system
+from solvent.runtime.pallets.staking.presence import LAG_LIMIT
 from solvent.runtime.seals import validate_seal
 
 AUTHORED = META + b"authored"
-LAG_LIMIT = 64
-"""Unfinalized blocks from which on authors slow down."""
 LAG_STEP = 8
-"""Each so many further unfinalized blocks make them wait one slot more."""
+"""Each so many unfinalized blocks beyond `LAG_LIMIT` make authors wait one slot more."""
 MAX_PAUSE_SLOTS = 16
 """Longer than that nobody waits, whatever others do."""
 BUILDING_SHARE = 3
