@@ -58,7 +58,7 @@ class Candidates:
     def are_present(self, count: int) -> bool:
         """Return whether a draw finds ``count`` qualifying workers that are not overdue themselves.
 
-        Two machines that one power cut has stopped must not count as each other's replacement.
+        An idle worker renews seldom, so one that went offline less than half a lease ago may still count.
         """
         ctx = self._ctx
 

@@ -169,8 +169,8 @@ def compute_required_stake(
 ) -> int:
     """Return the stake that a task waits for: its ``pool_stake``, less that of verifiers that have lapsed since.
 
-    While most of the remaining stake is busy, only half of the lapsed stake is deducted. A task that required half of
-    its pool then requires half of what is left, so a cheat still cannot occupy everybody but its accomplice.
+    A task that required half of its pool still requires half of what is left, including busy verifiers. Otherwise a
+    cheat could occupy everybody but its accomplice, and have the lapsed stake make up for them.
 
     :param consume: charges a block for the work.
     """
@@ -179,9 +179,10 @@ def compute_required_stake(
     if not required or not pool.excluded_for(Reason.PAUSED).stake or roster_size(state, workers.VERIFIER) > COUNTED:
         return required
     lapsed = _sum_lapsed(eligibility, REQUIRED_AT.get(state, task_id) or 0, consume)
-    is_occupied = pool.excluded_for(Reason.BUSY).stake > pool.stake
-    deducted = lapsed // 2 if is_occupied else lapsed
-    return max(required - deducted, 0)
+    remaining = pool.stake + pool.excluded_for(Reason.BUSY).stake
+    # The second bound keeps a rich account that joins later, and stays busy, from raising the requirement.
+    half_of_remaining = min(remaining // 2, required - lapsed // 2)
+    return max(required - lapsed, half_of_remaining, 0)
 
 
 def _sum_lapsed(eligibility: Eligibility, submitted: int, consume: Callable[[int], None]) -> int:

@@ -13,7 +13,7 @@ Storage
 - By account and job: the stake in `LOCKS`, the reserve in `RESERVED`, unpaid fees in `TABS`, a solver's `GAS`,
   and `WATCHES`.
 - By role: the `ROSTER` of accounts, and the `STAKES` that draws go by.
-- The queue of `LEASE_CHECKS`, and the sweep over the `UNLEASED` workers of earlier runtime versions.
+- The queue of `LEASE_CHECKS` with its index `NEXT_CHECKS`, and the sweep over the `UNLEASED` workers after the upgrade.
 
 Calls
 -----

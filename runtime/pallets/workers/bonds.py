@@ -8,6 +8,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import PARTS, parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, caps, system, transaction_payment, treasury
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.pallets.workers.draws import Ask
 from solvent.runtime.pallets.workers.storage import (
     GAS,
@@ -238,6 +239,7 @@ def lock(ctx: Context, who: bytes, role: str, job: bytes, amount: int, reserve: 
     if reserve:
         RESERVED.put(ctx.state, (who, job), reserve)
     put_worker(ctx.state, replace(worker, locked=worker.locked + total, jobs=(*worker.jobs, job)))
+    presence.expect_renewal(ctx, who, role)
     ctx.deposit(BondLocked(account=who, role=role, job=job, amount=total))
 
 

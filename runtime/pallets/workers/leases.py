@@ -9,7 +9,7 @@ get none. Nor does anybody on a chain with one author, whose blocks measure no t
 
 from __future__ import annotations
 
-from solvent.runtime.codec import AccountId, Record, replace
+from solvent.runtime.codec import U63, AccountId, Record, replace
 from solvent.runtime.deadlines import Cursor, DeadlineQueue
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import system
@@ -17,7 +17,7 @@ from solvent.runtime.pallets.workers import consent, presence
 from solvent.runtime.pallets.workers.bonds import require_worker, roster_size
 from solvent.runtime.pallets.workers.storage import KNOWLEDGE, LEASES, PALLET, Knowledge, Lease, parameters
 from solvent.runtime.random_draws import derive_number
-from solvent.runtime.state import State
+from solvent.runtime.state import Map, State
 from solvent.runtime.sweeps import Sweep
 from solvent.runtime.weights import CALLS
 
@@ -53,6 +53,8 @@ class LeaseCheck(Record):
 
 LEASE_CHECKS: DeadlineQueue[LeaseCheck] = DeadlineQueue(PALLET, "lease_checks", LeaseCheck)
 """The leases to look at. A renewal adds no item: the check of a renewed lease schedules the next one."""
+NEXT_CHECKS: Map[tuple[bytes, str], int] = PALLET.map("next_checks", tuple[AccountId, str], U63)
+"""(account, role) -> the clock height of its item in that queue. It outlasts a lease, so no calls can add a second."""
 UNLEASED: Sweep[tuple[bytes, str], Knowledge] = Sweep(PALLET, KNOWLEDGE)
 """The sweep over the workers from before runtime version 7."""
 
@@ -79,12 +81,8 @@ def extend(ctx: Context, account: bytes, role: str) -> None:
     if lease is None:
         LEASES.delete(ctx.state, key)
         return
-    earlier = LEASES.get(ctx.state, key) or lease
-    lease = replace(lease, has_lapsed=earlier.has_lapsed and consent.PAUSED.contains(ctx.state, key))
-    if 0 < earlier.next_check <= lease.expires:
-        LEASES.put(ctx.state, key, replace(lease, next_check=earlier.next_check))
-    else:
-        _put_and_schedule(ctx.state, account, role, lease)
+    has_lapsed = presence.has_lapsed(ctx.state, *key) and consent.PAUSED.contains(ctx.state, key)
+    _put(ctx, account, role, replace(lease, has_lapsed=has_lapsed))
 
 
 def _build_lease(ctx: Context, account: bytes, role: str) -> Lease | None:
@@ -96,19 +94,29 @@ def _build_lease(ctx: Context, account: bytes, role: str) -> Lease | None:
     is_renewing = declaration.rules >= presence.SINCE
     shortest = LEASE_BLOCKS if is_renewing else LONG_LEASE_BLOCKS
     busy_interval = max(BUSY_BLOCKS, -(-registered // BUSY_RENEWALS_PER_BLOCK))
+    length = max(shortest, LEASE_BLOCKS_PER_WORKER * registered)
+    is_busy = bool(require_worker(ctx.state, account, role).jobs)
     return Lease(
         block=ctx.number,
         renewed=ctx.clock,
-        expires=ctx.clock + max(shortest, LEASE_BLOCKS_PER_WORKER * registered),
+        due=ctx.clock + (busy_interval if is_busy else length // 2),
+        expires=ctx.clock + length,
         interval=busy_interval if is_renewing else 0,
-        next_check=0,
         has_lapsed=False,
     )
 
 
-def _put_and_schedule(state: State, account: bytes, role: str, lease: Lease) -> None:
-    LEASES.put(state, (account, role), replace(lease, next_check=lease.expires))
-    LEASE_CHECKS.schedule(state, lease.expires, LeaseCheck(account=account, role=role))
+def _put(ctx: Context, account: bytes, role: str, lease: Lease) -> None:
+    LEASES.put(ctx.state, (account, role), lease)
+    if not NEXT_CHECKS.contains(ctx.state, (account, role)):
+        _schedule(ctx, LeaseCheck(account=account, role=role), lease)
+
+
+def _schedule(ctx: Context, check: LeaseCheck, lease: Lease) -> None:
+    """Schedule a worker's only check, early enough for any lease that may replace this one."""
+    height = min(lease.expires, ctx.clock + LEASE_BLOCKS)
+    NEXT_CHECKS.put(ctx.state, (check.account, check.role), height)
+    LEASE_CHECKS.schedule(ctx.state, height, check)
 
 
 @PALLET.on_initialize
@@ -118,15 +126,16 @@ def expire_leases(ctx: Context) -> None:
     for check in LEASE_CHECKS.drain(ctx, parameters(state).deadlines_per_block, presence.queue_budget(state)):
         ctx.consume(CALLS["workers.lease"])
         key = (check.account, check.role)
+        NEXT_CHECKS.delete(state, key)
         lease = LEASES.get(state, key)
-        if lease is None or not 0 < lease.next_check <= ctx.clock:
+        if lease is None:
             continue
         if ctx.clock < lease.expires:
-            _put_and_schedule(state, check.account, check.role, lease)
+            _schedule(ctx, check, lease)
             continue
         consent.pause(ctx, check.account, check.role)
         # An ask that a missed acceptance has paused lapses too, but not one that its owner has paused.
-        LEASES.put(state, key, replace(lease, next_check=0, has_lapsed=consent.PAUSED.contains(state, key)))
+        LEASES.put(state, key, replace(lease, has_lapsed=consent.PAUSED.contains(state, key)))
 
 
 @PALLET.on_upgrade(7)
@@ -150,17 +159,19 @@ def grant_first_leases(ctx: Context) -> None:
             continue
         if require_worker(ctx.state, account, role).capacity:  # the others get theirs with their next ask
             delay = derive_number(account, b"lease" + role.encode(), lease.expires - lease.renewed)
-            _put_and_schedule(ctx.state, account, role, replace(lease, block=0, expires=lease.expires + delay))
+            _put(ctx, account, role, replace(lease, block=0, expires=lease.expires + delay))
 
 
 @PALLET.check
 def check_leases(state: State) -> None:
     """Check that leases end with their worker, that a lapsed ask is paused, and that every other ask can lapse."""
-    scheduled = {(check.account, check.role) for _, check in LEASE_CHECKS.pending(state)}
+    scheduled = sorted((check.account, check.role) for _, check in LEASE_CHECKS.pending(state))
+    if scheduled != sorted(NEXT_CHECKS.keys(state)):
+        raise InvariantBroken("the queue of leases does not have one item for each worker that awaits a check")
     for key, lease in LEASES.items(state):
         if not consent.can_resume(state, *key):
             raise InvariantBroken(f"{key} has a lease, and is no worker that can resume its ask")
         if lease.has_lapsed and not consent.PAUSED.contains(state, key):
             raise InvariantBroken(f"the ask of {key} has lapsed, and is not paused")
-        if require_worker(state, *key).capacity and not (lease.next_check and key in scheduled):
+        if require_worker(state, *key).capacity and not NEXT_CHECKS.contains(state, key):
             raise InvariantBroken(f"the ask of {key} would never lapse: {lease}")

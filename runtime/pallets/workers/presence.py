@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from solvent.runtime.codec import AccountId, Hash, Record
+from solvent.runtime.codec import AccountId, Hash, Record, replace
 from solvent.runtime.deadlines import DeadlineQueue
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import system
@@ -69,9 +69,7 @@ def renewal_due(state: State, account: bytes, role: str) -> int | None:
     worker = WORKERS.get(state, (account, role))
     if worker is None or not worker.bond:  # only the roster's size bounds the number of free calls
         return None
-    if worker.jobs:
-        return lease.renewed + lease.interval
-    return (lease.renewed + lease.expires) // 2 if worker.capacity else None
+    return lease.due if worker.jobs or worker.capacity else None
 
 
 def is_overdue(state: State, account: bytes, role: str) -> bool:
@@ -100,6 +98,16 @@ def is_renewing(state: State, account: bytes, role: str) -> bool:
 
 
 # --- jobs
+
+
+def expect_renewal(ctx: Context, account: bytes, role: str) -> None:
+    """Bring the next renewal of a worker that gets a job forward, but never into the past."""
+    lease = LEASES.get(ctx.state, (account, role))
+    if lease is None or not lease.interval:
+        return
+    due = max(lease.renewed + lease.interval, ctx.clock)
+    if due < lease.due:
+        LEASES.put(ctx.state, (account, role), replace(lease, due=due))
 
 
 def start_watch(

@@ -120,12 +120,12 @@ class Lease(Record):
     """The block of the last renewal; 0 if the upgrade granted the lease, and the worker has not been seen since."""
     renewed: U63
     """The clock height of that renewal or grant."""
+    due: U63
+    """The clock height from which the next renewal is free. A first job brings it forward."""
     expires: U63
     """The clock height from which the ask lapses."""
     interval: U63
-    """The blocks until the next renewal is due, if the worker has jobs; 0 if its release sends none."""
-    next_check: U63
-    """The clock height at which the chain looks at the lease again; 0 if it has expired."""
+    """The blocks between renewals while the worker has jobs; 0 if its release sends none."""
     has_lapsed: bool
     """Whether the ask has lapsed, and has not been set since."""
 
