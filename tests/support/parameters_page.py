@@ -13,6 +13,7 @@ from typing import NamedTuple
 from solvent.bench.market.harness.rules import Rules
 from solvent.runtime.pallets import governance, system
 from solvent.runtime.pallets.tasks.storage import RETENTION
+from solvent.runtime.pallets.workers import leases
 from solvent.runtime.parameters import PARTS, PRESETS, TOKEN
 from solvent.runtime.state import State
 
@@ -46,6 +47,15 @@ A development chain makes blocks faster or slower as it needs.
 {shared}
 
 [Incentives](../design/incentives.md) explains the fines, stakes and jackpots.
+
+## Presence
+
+These are the least times of the rules for [workers that go offline](../design/incentives.md#workers-that-go-offline), \
+on all presets but `dev`. No vote changes them.
+
+| what | blocks | time | grows above |
+|---|---:|---:|---:|
+{presence}
 
 ## Retention
 
@@ -161,6 +171,16 @@ def list_differences(state: State, other: State) -> Iterator[str]:
             yield f"`{row.name}` is {row.read(state)}"
 
 
+def list_presence_rows(state: State) -> Iterator[str]:
+    per_worker = leases.LEASE_BLOCKS_PER_WORKER
+    for meaning, blocks, registered in (
+        ("a lease", leases.LEASE_BLOCKS, leases.LEASE_BLOCKS // per_worker),
+        ("a lease, if the worker sends no renewals", leases.LONG_LEASE_BLOCKS, leases.LONG_LEASE_BLOCKS // per_worker),
+        ("between renewals, with jobs", leases.BUSY_BLOCKS, leases.BUSY_BLOCKS * leases.BUSY_RENEWALS_PER_BLOCK),
+    ):
+        yield f"| {meaning} | {blocks:,} | {show_time(blocks, state)} | {registered:,} workers in the role |"
+
+
 def render_page() -> str:
     states = build_states()
     by_preset = []
@@ -175,6 +195,7 @@ def render_page() -> str:
         canary=", and ".join(list_differences(states["canary"], states["mainnet"])),
         by_preset="\n".join(by_preset),
         shared="\n".join(shared),
+        presence="\n".join(list_presence_rows(states["mainnet"])),
         retention=RETENTION,
         retention_time=show_time(RETENTION, states["mainnet"]),
     )
