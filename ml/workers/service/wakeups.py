@@ -39,7 +39,7 @@ UNREMARKABLE = (
     *("progress", "curves"),
     *("_nodes", "_next_node", "_versions", "_offers", "_obsolete"),
     *("replays", "from_reserve", "first_commitment"),
-    *("leases", "lease_checks", "watches", "silence_checks", "required_at", "knowledge_swept"),
+    *("leases", "lease_checks", "next_checks", "watches", "silence_checks", "required_at", "knowledge_swept"),
 )
 """Endings of the names of what changes without making anything due: the queues' own notes, heartbeats, the trees of the
 sortition, what changes only together with a dispute or a profile, and presence: each renewal would wake all workers,

@@ -160,10 +160,10 @@ def put_audit(ctx: Context, name: bytes, board: Board, place: int, audit: Audit)
     return changed
 
 
-def watch_verifier(ctx: Context, name: bytes, verifier: bytes) -> None:
+def watch_verifier(ctx: Context, task_id: bytes, verifier: bytes) -> None:
     """Watch a verifier that begins to replay (`silence`)."""
     patience = workers.parameters(ctx.state).verdict_blocks
-    presence.start_watch(ctx, SILENCE_CHECKS, verifier, workers.VERIFIER, name, patience)
+    presence.start_watch(ctx, SILENCE_CHECKS, verifier, workers.VERIFIER, task_id, patience)
 
 
 def refresh_status(ctx: Context, task: Task, board: Board) -> Task:

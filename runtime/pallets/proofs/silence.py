@@ -6,6 +6,7 @@ dispute, or is doomed: a cheat could otherwise get rid of its accuser by keeping
 
 from __future__ import annotations
 
+from functools import partial
 from typing import NamedTuple
 
 from solvent.runtime.codec import replace
@@ -50,7 +51,8 @@ def replace_silent_verifiers(ctx: Context) -> None:
         replay = _find_replay(ctx.state, check.task, check.account)
         if replay is None:
             continue
-        if presence.is_too_long(_find_silence(ctx.state, replay), ctx.clock) and _has_replacement(ctx, replay):
+        silence = _find_silence(ctx.state, replay)
+        if presence.decide_replacement(ctx.clock, silence, partial(_seek_replacement, ctx, replay)):
             ctx.consume(weigh_deadline(replay.board))
             fine_parts = REPLAY.parts(workers.parameters(ctx.state))
             replace_verifier(ctx, check.task, replay.task, replay.board, replay.place, fine_parts, presence.FELL_SILENT)
@@ -65,9 +67,9 @@ def find_silence(state: State, task_id: bytes, verifier: bytes) -> Silence | Non
 
 
 def has_replacement(state: State, task_id: bytes, verifier: bytes) -> bool:
-    """Return whether another verifier could take over an opened audit now, for clients."""
+    """Return whether another verifier could take over an opened audit, if it answers a roll call. For clients."""
     replay = _find_replay(state, task_id, verifier)
-    return replay is not None and _has_replacement(build_dry_run(state), replay)
+    return replay is not None and _seek_replacement(build_dry_run(state), replay, seen_since=0)
 
 
 def _find_replay(state: State, task_id: bytes, verifier: bytes) -> _Replay | None:
@@ -86,7 +88,7 @@ def _find_silence(state: State, replay: _Replay) -> Silence | None:
     return presence.find_silence(state, audit.verifier, replay.task_id, audit.deadline, is_undisputed)
 
 
-def _has_replacement(ctx: Context, replay: _Replay) -> bool:
+def _seek_replacement(ctx: Context, replay: _Replay, seen_since: int) -> bool:
     """Return whether a new search would fill this seat and all that are vacant, without a wait for the pool.
 
     A search that is under way must end first. Its beacon may be known, and its time nearly over.
@@ -96,7 +98,7 @@ def _has_replacement(ctx: Context, replay: _Replay) -> bool:
     if board.phase == SEARCHING or len(board.audits) + wanted > MAXIMUM_BOARD:
         return False
     verifiers = find_verifiers(ctx, task_id, task, replace(board, since=ctx.number, begun=ctx.number))
-    if not verifiers.are_present(wanted):
+    if not verifiers.seek_present(wanted, seen_since):
         return False
     if not tasks.requirements_of(ctx.state, task_id).pool_stake or is_wait_over(ctx, task_id):
         return True

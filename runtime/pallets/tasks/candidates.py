@@ -55,18 +55,27 @@ class Candidates:
         """Draw up to ``count`` qualifying workers, weighted by stake."""
         return self._stakes.draw(self._ctx, randomness, count, self.qualifies, self._job.price_limit)
 
-    def are_present(self, count: int) -> bool:
-        """Return whether a draw finds ``count`` qualifying workers that are not overdue themselves.
-
-        An idle worker renews seldom, so one that went offline less than half a lease ago may still count.
-        """
+    def seek_present(self, count: int, seen_since: int) -> bool:
+        """Return whether ``count`` workers qualify, are not overdue, and were seen since that clock height. If not,
+        call the roll of those that were not seen. Workers that send no renewals cannot answer, and always count."""
         ctx = self._ctx
+        role = self._job.role
+        unseen = []
 
         def is_present(account: bytes) -> bool:
             ctx.consume(CALLS["sortition.candidate"])
-            return self.qualifies(account) and not presence.is_overdue(ctx.state, account, self._job.role)
+            if not self.qualifies(account) or presence.is_overdue(ctx.state, account, role):
+                return False
+            last_seen = presence.last_seen(ctx.state, account, role) or 0
+            if last_seen < seen_since and presence.is_renewing(ctx.state, account, role):
+                unseen.append(account)
+                return False
+            return True
 
-        return len(self._stakes.draw(ctx, ctx.parent_hash, count, is_present, self._job.price_limit)) == count
+        if len(self._stakes.draw(ctx, ctx.parent_hash, count, is_present, self._job.price_limit)) == count:
+            return True
+        presence.call_roll(ctx, unseen, role)
+        return False
 
     def auction(self, randomness: bytes) -> workers.Choice | None:
         """Draw the solver and its price, or return None if none is found (`workers.auction`)."""
@@ -118,7 +127,7 @@ class Candidates:
         return build_pool(portions, sampled=True)
 
     def required_stake(self, pool: Pool) -> int:
-        """Return the stake that the task waits for, given the present ``pool``. Only hooks may call it."""
+        """Return the stake that the task waits for, given the present ``pool``. For hooks and dry runs."""
         task_id = compute_task_id(self._task.spec)
         return compute_required_stake(self._eligibility, task_id, pool, self._ctx.consume_normal)
 

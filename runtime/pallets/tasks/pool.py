@@ -178,7 +178,10 @@ def compute_required_stake(
     required = requirements_of(state, task_id).pool_stake
     if not required or not pool.excluded_for(Reason.PAUSED).stake or roster_size(state, workers.VERIFIER) > COUNTED:
         return required
-    lapsed = _sum_lapsed(eligibility, REQUIRED_AT.get(state, task_id) or 0, consume)
+    submitted = REQUIRED_AT.get(state, task_id)
+    if submitted is None:  # it predates runtime version 7, and its submitter was promised the wait
+        return required
+    lapsed = _sum_lapsed(eligibility, submitted, consume)
     remaining = pool.stake + pool.excluded_for(Reason.BUSY).stake
     # The second bound keeps a rich account that joins later, and stays busy, from raising the requirement.
     half_of_remaining = min(remaining // 2, required - lapsed // 2)

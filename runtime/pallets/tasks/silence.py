@@ -6,6 +6,8 @@ end a task that its solver could still finish.
 
 from __future__ import annotations
 
+from functools import partial
+
 from solvent.runtime.codec import replace
 from solvent.runtime.deadlines import Cursor, DeadlineQueue
 from solvent.runtime.pallet import Context
@@ -36,7 +38,7 @@ def replace_silent_solvers(ctx: Context) -> None:
         if task is None:
             continue
         silence = find_silence(ctx.state, check.task)
-        if presence.is_too_long(silence, ctx.clock) and _has_replacement(ctx, check.task, task):
+        if presence.decide_replacement(ctx.clock, silence, partial(_seek_replacement, ctx, check.task, task)):
             ctx.consume(CALLS["tasks.deadline"])
             on_training_missed(ctx, check.task, task, presence.FELL_SILENT)
         else:
@@ -59,9 +61,9 @@ def find_silence(state: State, task_id: bytes) -> Silence | None:
 
 
 def has_replacement(state: State, task_id: bytes) -> bool:
-    """Return whether another solver could take over a task in training now, for clients."""
+    """Return whether another solver could take over a task in training, if it answers a roll call. For clients."""
     task = _find_training(state, task_id)
-    return task is not None and _has_replacement(build_dry_run(state), task_id, task)
+    return task is not None and _seek_replacement(build_dry_run(state), task_id, task, seen_since=0)
 
 
 def _find_training(state: State, task_id: bytes) -> Task | None:
@@ -69,7 +71,7 @@ def _find_training(state: State, task_id: bytes) -> Task | None:
     return task if task is not None and task.status == TRAINING else None
 
 
-def _has_replacement(ctx: Context, task_id: bytes, task: Task) -> bool:
+def _seek_replacement(ctx: Context, task_id: bytes, task: Task, seen_since: int) -> bool:
     """Return whether the task, pooled again, would have its data, its verifiers and a solver.
 
     This picks nobody: the draw takes a later beacon.
@@ -77,9 +79,9 @@ def _has_replacement(ctx: Context, task_id: bytes, task: Task) -> bool:
     if blobs.is_on(ctx.state) and blobs.status(ctx.state, task_id) != blobs.PLACED:
         return False
     pooled = replace(task, since=ctx.number, excluded=(*task.excluded, task.solver))
-    if not find_solvers(ctx, pooled, ()).are_present(1):  # first, since it is cheaper than counting the pool
+    if not find_solvers(ctx, pooled, ()).seek_present(1, seen_since):  # first, since counting the pool costs more
         return False
     verifiers = find_needed_verifiers(ctx, pooled)
     if verifiers is None:
         return False
-    return not verifiers or find_solvers(ctx, pooled, verifiers).are_present(1)
+    return not verifiers or find_solvers(ctx, pooled, verifiers).seek_present(1, seen_since)

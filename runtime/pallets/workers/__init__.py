@@ -14,6 +14,7 @@ Storage
   and `WATCHES`.
 - By role: the `ROSTER` of accounts, and the `STAKES` that draws go by.
 - The queue of `LEASE_CHECKS` with its index `NEXT_CHECKS`, and the sweep over the `UNLEASED` workers after the upgrade.
+- The block of the last `ROLL_CALL`.
 
 Calls
 -----

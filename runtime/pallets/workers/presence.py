@@ -5,14 +5,17 @@ version 7 or on a chain with one author, so every reader returns None or False t
 
 A worker that computes for a job is *watched*. If it stays silent for too long, `tasks.silence` or `proofs.silence`
 replaces it. A renewal proves no work, so it never extends a job's deadline.
+
+An idle worker renews too seldom to tell whether the same outage has hit it. So a *roll call* precedes a replacement:
+the renewals of some candidates become due, and only those that answer count.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
-from solvent.runtime.codec import AccountId, Hash, Record, replace
+from solvent.runtime.codec import U63, AccountId, Hash, Record, replace
 from solvent.runtime.deadlines import DeadlineQueue
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import system
@@ -28,6 +31,10 @@ GRACE_BLOCKS = 50
 """Blocks that a due renewal may take before its worker counts as silent."""
 MISSED_RENEWALS = 3
 """No job is lost in less than so many renewal intervals, however short the network's deadlines are."""
+ROLL_CALL_BLOCKS = 100
+"""Blocks by which a roll call precedes a replacement."""
+ROLL_CALL_SIZE = 8
+"""The most workers that one roll call asks."""
 RECHECK_BLOCKS = 100
 """The least blocks between two searches for a silent worker's replacement."""
 
@@ -51,6 +58,9 @@ class SilenceCheck(Record):
     watch: Watch
     """The watch that it was scheduled for. With another one, the item is stale."""
 
+
+ROLL_CALL = PALLET.value("roll_call", U63, 0)
+"""The block of the last roll call. Idle workers subscribe to it, since every renewal changes `LEASES`."""
 
 # --- asks
 
@@ -101,13 +111,21 @@ def is_renewing(state: State, account: bytes, role: str) -> bool:
 
 
 def expect_renewal(ctx: Context, account: bytes, role: str) -> None:
-    """Bring the next renewal of a worker that gets a job forward, but never into the past."""
+    """Make a worker's next renewal due as if it had jobs, but never in the past."""
     lease = LEASES.get(ctx.state, (account, role))
     if lease is None or not lease.interval:
         return
     due = max(lease.renewed + lease.interval, ctx.clock)
     if due < lease.due:
         LEASES.put(ctx.state, (account, role), replace(lease, due=due))
+
+
+def call_roll(ctx: Context, accounts: Sequence[bytes], role: str) -> None:
+    """Ask the first of these workers for a renewal. One that does not answer is not fined."""
+    for account in accounts[:ROLL_CALL_SIZE]:
+        ctx.consume(CALLS["workers.lease"])
+        expect_renewal(ctx, account, role)
+        ROLL_CALL.put(ctx.state, ctx.number)
 
 
 def start_watch(
@@ -125,10 +143,11 @@ def start_watch(
 
 
 def schedule_check(ctx: Context, queue: DeadlineQueue[SilenceCheck], check: SilenceCheck) -> None:
-    """Schedule a check for when its worker can first be replaced. If that is past, back off."""
+    """Schedule a check for the roll call, or else for the replacement. If both are past, back off."""
     since, until = _compute_allowance(ctx.state, check.account, check.watch)
     backoff = max(RECHECK_BLOCKS, (ctx.clock - since) // 16)
-    queue.schedule(ctx.state, until if until > ctx.clock else ctx.clock + backoff, check)
+    upcoming = (height for height in (until - ROLL_CALL_BLOCKS, until) if height > ctx.clock)
+    queue.schedule(ctx.state, next(upcoming, ctx.clock + backoff), check)
 
 
 def drain_checks(ctx: Context, queue: DeadlineQueue[SilenceCheck]) -> Iterator[SilenceCheck]:
@@ -155,9 +174,19 @@ def find_silence(state: State, account: bytes, task_id: bytes, deadline: int, is
     return Silence(since=since, replaceable_from=until if is_replaceable and until < deadline else None)
 
 
-def is_too_long(silence: Silence | None, clock: int) -> bool:
-    """Return whether a silence costs the job at this clock height, if another worker can take it."""
-    return silence is not None and silence.replaceable_from is not None and clock >= silence.replaceable_from
+def decide_replacement(clock: int, silence: Silence | None, seek: Callable[[int], bool]) -> bool:
+    """Return whether a silence costs the job at this clock height.
+
+    :param seek: returns whether the job could go to workers that were seen since a clock height, and calls the roll if
+        too few were. The silent worker was overdue by that height, so its outage has spared them.
+    """
+    if silence is None or silence.replaceable_from is None:
+        return False
+    roll_call = silence.replaceable_from - ROLL_CALL_BLOCKS
+    if clock < roll_call:
+        return False
+    is_found = seek(roll_call - GRACE_BLOCKS)
+    return is_found and clock >= silence.replaceable_from
 
 
 def _compute_allowance(state: State, account: bytes, watch: Watch) -> tuple[int, int]:

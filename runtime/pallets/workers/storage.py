@@ -121,7 +121,7 @@ class Lease(Record):
     renewed: U63
     """The clock height of that renewal or grant."""
     due: U63
-    """The clock height from which the next renewal is free. A first job brings it forward."""
+    """The clock height from which the next renewal is free. A first job or a roll call brings it forward."""
     expires: U63
     """The clock height from which the ask lapses."""
     interval: U63

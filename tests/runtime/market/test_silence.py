@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
 
 from solvent.runtime.codec import Record
@@ -98,12 +100,29 @@ def test_a_solver_that_could_not_be_drawn_is_no_replacement(calls: list[tuple[st
     assert not is_fined_within(market, solver, 2 * SOLVER_PATIENCE)
 
 
-def test_an_overdue_solver_is_no_replacement() -> None:
-    market = PresenceMarket(solvers=2)
-    market.run(700)
+@pytest.mark.parametrize("idle", [0, 700, 850])
+@pytest.mark.parametrize("start", [PresenceMarket.start_training, PresenceMarket.start_audit])
+def test_an_outage_of_all_workers_costs_nobody_a_job(start: Callable[[PresenceMarket], str], idle: int) -> None:
+    market = PresenceMarket(solvers=2, verifiers=2)
+    market.run(idle)
+    worker = start(market)
+    market.run(60)
+    market.switch_off(*market.online)
+    assert not is_fined_within(market, worker, 1_000)
+    assert not solver_silence.has_replacement(market.state, market.task_id)
+    assert not verifier_silence.has_replacement(market.state, market.task_id, account(worker))
+
+
+def test_a_roll_call_goes_on_until_it_finds_the_one_solver_that_is_online(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(presence, "ROLL_CALL_SIZE", 2)
+    market = PresenceMarket(solvers=8)
     solver = market.start_training()
-    market.switch_off(*SOLVERS)
-    assert not is_fined_within(market, solver, 2 * SOLVER_PATIENCE)
+    market.switch_off(solver)
+    market.switch_off(*market.online[:6])
+    market.run(SOLVER_PATIENCE - presence.ROLL_CALL_BLOCKS + 1)
+    assert presence.ROLL_CALL.get(market.state) == market.number
+    assert sum(market.lease(name).due != LEASE_BLOCKS // 2 for name in SOLVERS if name != solver) == 2
+    assert is_fined_within(market, solver, 4 * presence.RECHECK_BLOCKS)
 
 
 def test_the_solver_of_the_last_attempt_keeps_its_deadline() -> None:

@@ -177,4 +177,4 @@ def test_the_upgrade_staggers_leases_and_keeps_open_tasks(
     market.run(2 * LEASE_BLOCKS)
     assert (market.record.status, market.record.slashes) == ("training", ())
     market.prove()
-    assert market.run(50, lambda: market.audits)
+    assert market.run(50, lambda: market.audits) == (version == 6), "it was promised the wait for those that lapsed"
