@@ -15,12 +15,14 @@ from pathlib import Path
 import pytest
 
 from solvent.client import Client
+from solvent.extrinsics.salt import TIP_RANGE
 from solvent.runtime.crypto import derive_seed
-from solvent.runtime.pallets import disputes, proofs, system, tasks, workers
+from solvent.runtime.pallets import balances, disputes, proofs, system, tasks, workers
 from solvent.runtime.releases.versions import newest_version
 from tests.support.chain import account
+from tests.support.leases import grant_short_leases
 from tests.support.node import running_node
-from tests.support.sealed import COMMITS, ROOT, release_environment, unpack_release
+from tests.support.sealed import ALL_COMMITS, COMMITS, ROOT, release_environment, unpack_release
 
 TASK = """
 import numpy as np
@@ -168,3 +170,29 @@ def test_released_workers_play_a_dispute_to_its_end_under_the_current_runtime(
                 time.sleep(0.5)
         assert client.read(disputes.VERDICTS, 0).reason == "wrong_result"
         assert task.slashes == (tasks.Payment(account("//Solver"), "solver", task.estimate.solver_lock),)
+
+
+@pytest.mark.story
+@pytest.mark.thorough
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("role", workers.ROLES)
+@pytest.mark.parametrize("release_name", [name for name in ALL_COMMITS if name not in ("0.1.0", "0.2.0")])
+def test_a_released_worker_resumes_its_lapsed_ask_each_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, release_name: str, role: str
+) -> None:
+    key = (account(f"//{role.title()}"), role)
+    grant_short_leases(monkeypatch, blocks=20)
+    with running_node(tmp_path / "chain", seal_seconds=3600.0) as (_, client):
+        client.submit_and_wait(derive_seed("//Eve"), "system", system.Remark(b""))
+        with unpack(release_name, tmp_path, client.url).work(role, tmp_path / role) as log:
+            while not (client.read(workers.LEASES, key) and client.read(workers.TERMS, key)):
+                time.sleep(0.05)
+            free = client.read(balances.ACCOUNTS, key[0]).free
+            for lapses in (1, 2):
+                expires = client.read(workers.LEASES, key).expires
+                while client.read(system.CLOCK) < expires:
+                    client.submit_and_wait(derive_seed("//Eve"), "system", system.Remark(b""))
+                while log.read_text().count("ask resumed") < lapses:
+                    time.sleep(0.05)
+                assert client.read(workers.WORKERS, key).capacity
+            assert free - client.read(balances.ACCOUNTS, key[0]).free < 2 * TIP_RANGE, "it pays only its random tips"
