@@ -50,6 +50,7 @@ from solvent.runtime.validity import CheckedExtrinsic
 from tests.scenarios.market import InlineJobs
 from tests.scenarios.tiny import STEPS, program_bytes, tiny_task
 from tests.support.front import Front, in_front_of
+from tests.support.leases import grant_short_leases
 from tests.support.node import running_node
 
 ALICE, SOLVER = derive_seed("//Alice"), derive_seed("//Solver")
@@ -387,3 +388,35 @@ def test_a_proof_and_an_answer_do_not_wait_behind_heartbeats_that_find_no_block_
     proxied.turn()
     assert proxied.direct.read(disputes.DEMANDS, disputes.DemandKey(task, 1)).answered
     assert proxied.direct.read(tasks.PROGRESS, task) is None
+
+
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["due-copy"])
+@pytest.mark.parametrize("waiting", ["paid calls", "copy", "full pool"])
+@pytest.mark.parametrize("has_lapsed", [False, True], ids=["due", "lapsed"])
+def test_a_renewal_and_a_return_do_not_wait_behind_calls_that_find_no_block_space(
+    proxied: ProxiedSolver, monkeypatch: pytest.MonkeyPatch, has_lapsed: bool, waiting: str
+) -> None:
+    key = (public_key(SOLVER), workers.SOLVER)
+    ask = workers.SetAsk(workers.SOLVER, OFFER.price, OFFER.capacity)
+    grant_short_leases(monkeypatch, blocks=20)
+    proxied.session.call("workers", ask)
+    first = proxied.direct.read(workers.LEASES, key)
+    height = first.expires if has_lapsed else first.renewed + 10
+    proxied.until(lambda: proxied.direct.read(system.CLOCK) >= height)
+
+    fill_ordinary_share(monkeypatch)
+    monkeypatch.setattr(sessions, "HELD_UP_SECONDS", 0.0)
+    for _ in range(3):
+        proxied.direct.submit(SOLVER, "system", system.Remark(b""))
+    if waiting == "copy":
+        proxied.direct.submit(SOLVER, "workers", ask if has_lapsed else workers.Renew(workers.SOLVER))
+    elif waiting == "full pool":
+        proxied.node.pool.limits = PoolLimits(per_sender=3)
+    assert proxied.direct.read(workers.LEASES, key).block == first.block
+
+    proxied.start()
+    proxied.turn()
+    assert proxied.session.metrics.calls == {("workers.SetAsk" if has_lapsed else "workers.Renew", True): 1}
+    assert proxied.session.metrics.fees == 0
+    assert proxied.direct.read(workers.LEASES, key).block > first.block

@@ -13,7 +13,7 @@ from solvent.client import NodeUnreachable
 from solvent.ml.training.cancellation import stop_if_cancelled
 from solvent.ml.workers.duties import Duty
 from solvent.ml.workers.proved_task import TaskEntry
-from solvent.ml.workers.service.agenda import Attempts, do_all, do_first, do_unless, plan_jobs, start_jobs
+from solvent.ml.workers.service.agenda import Assignments, Attempts, do_all, do_first, do_unless, plan_jobs, start_jobs
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.telemetry.event_log import EventLog
 
@@ -88,3 +88,12 @@ def test_an_id_that_was_submitted_again_keeps_no_cached_data() -> None:
     task = Mock(submitter=b"first", attempt=1, pooled=5)
     assert attempts.update({BROKEN: task, OTHER: task}) == {BROKEN, OTHER}
     assert attempts.update({BROKEN: Mock(submitter=b"first", attempt=1, pooled=900), OTHER: task}) == {OTHER}
+
+
+def test_a_node_that_is_catching_up_takes_no_task_away() -> None:
+    assignments = Assignments()
+    assignments.update([b"task"], block=50)
+    assignments.update([], block=20)
+    assert not assignments.is_lost(b"task")
+    assignments.update([], block=51)
+    assert assignments.is_lost(b"task")

@@ -1,0 +1,191 @@
+"""Workers renew their leases while they run, and the market goes on when their machines are switched off."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.chain import Sent
+from solvent.bench.market.harness.pallets import PalletMarket
+from solvent.bench.market.harness.rules import Rules
+from solvent.cli.worker.metrics import WorkerCollector
+from solvent.runtime.codec import replace as change
+from solvent.runtime.pallets import balances, caps, proofs, system, tasks, workers
+from solvent.runtime.pallets.workers import presence
+from solvent.runtime.parameters import TOKEN
+from tests.ml.workers.home_machines import DAY, HOUR, MINUTE, SUBMITTER, TERMS, open_market, submit_with_floor
+
+SOLVERS = ("//Solver0", "//Solver1")
+VERIFIERS = ("//Verifier0", "//Verifier1")
+SOLVER = SOLVERS[0]
+KEY = (account(SOLVER), workers.SOLVER)
+
+
+def play(market: PalletMarket, blocks: int) -> list[Sent]:
+    """Let blocks pass, and return their calls."""
+    end = market.number + blocks
+    sent = []
+    while market.number < end:
+        sent += market.advance(end)
+    return sent
+
+
+def begin_job(market: PalletMarket, role: str, matmul_blocks: int) -> tuple[bytes, str]:
+    """Submit a task, and return its id and the worker of a role, once that has begun to compute."""
+    for name, player in market.players.items():
+        if player.role == role:
+            market.set_conduct(name, matmul_blocks=matmul_blocks)
+    task_id = market.submit(SUBMITTER, TERMS)
+    market.run(lambda: any(player.heavy for player in market.players.values()))
+    return task_id, next(name for name, player in market.players.items() if player.heavy)
+
+
+def require_settled_unfined(market: PalletMarket, task_id: bytes) -> None:
+    task = market.run_to_status(task_id, *tasks.OVER)
+    assert (task.status, task.attempt, task.slashes) == ("settled", 1, ())
+
+
+def hinder(market: PalletMarket, name: str, obstacle: str) -> None:
+    """Keep a worker's paid calls out of all blocks."""
+    if obstacle == "full blocks":
+        market.is_congested = True
+    elif obstacle == "empty balance":
+        free = balances.account(market.state, account(name)).free
+        fee = market.chain.fork().step([(name, balances.Transfer(account(SUBMITTER), free // 2))])[0].fee
+        kept = system.parameters(market.state).fees.existential_deposit
+        assert market.step([(name, balances.Transfer(account(SUBMITTER), free - fee - kept))])[0].ok
+    else:
+        market.use_proxy(name, cap=10_000 * TOKEN)
+        market.restart(name)
+        state = market.state
+        (proxy,) = caps.PROXIES.get(state, account(name))
+        locked = workers.WORKERS.get(state, (account(name), market.players[name].role)).locked
+        caps.PROXIES.put(state, account(name), (change(proxy, lost=proxy.cap - locked),))
+        market.chain.commit(state)
+    assert not market.step(last=[(name, workers.SetAsk(market.players[name].role, 1, 1))])[-1].ok
+
+
+OBSTACLES = pytest.mark.parametrize("obstacle", ["full blocks", "empty balance", "spent cap"])
+
+
+def test_an_idle_worker_renews_twice_an_hour_for_free() -> None:
+    with open_market([SOLVER], []) as market:
+        wealth = market.wealth(SOLVER)
+        calls = [sent.call for sent in play(market, 3 * HOUR + MINUTE)]
+        assert calls == [workers.Renew(workers.SOLVER)] * 6
+        assert market.wealth(SOLVER) == wealth
+        collector = WorkerCollector(market.workers[SOLVER].session, workers.SOLVER)
+        metrics = {sample.name: sample.value for family in collector.collect() for sample in family.samples}
+        assert market.number - metrics["solvent_worker_last_seen_block"] < MINUTE
+        assert not metrics["solvent_worker_ask_has_lapsed"]
+
+
+@OBSTACLES
+@pytest.mark.parametrize("is_restarted", [False, True], ids=["woken", "restarted"])
+def test_a_worker_that_cannot_pay_resumes_its_lapsed_ask_and_keeps_it(obstacle: str, is_restarted: bool) -> None:
+    with open_market([SOLVER], []) as market:
+        hinder(market, SOLVER, obstacle)
+        wealth = market.wealth(SOLVER)
+        market.set_conduct(SOLVER, offline=True)
+        play(market, HOUR + MINUTE)
+        assert presence.has_lapsed(market.state, *KEY)
+
+        market.set_conduct(SOLVER, offline=False)
+        if is_restarted:
+            market.restart(SOLVER)
+        calls = [type(sent.call) for sent in play(market, HOUR + MINUTE)]
+        assert calls == [workers.SetAsk, workers.Renew, workers.Renew]
+        assert market.wealth(SOLVER) == wealth
+        assert "the ask had lapsed" in market.log()
+
+
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["full blocks"])
+@OBSTACLES
+def test_a_draining_solver_keeps_its_task_although_it_cannot_pay_to_end_its_ask(obstacle: str) -> None:
+    with open_market(SOLVERS, VERIFIERS) as market:
+        task_id, name = begin_job(market, workers.SOLVER, matmul_blocks=14)
+        hinder(market, name, obstacle)
+        market.workers[name].offer = replace(market.workers[name].offer, capacity=0)
+        require_settled_unfined(market, task_id)
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+@pytest.mark.parametrize("is_draining", [False, True])
+@pytest.mark.parametrize("role", workers.ROLES)
+def test_a_slow_worker_that_stays_online_keeps_its_job(role: str, is_draining: bool) -> None:
+    with open_market(SOLVERS, VERIFIERS) as market:
+        task_id, name = begin_job(market, role, matmul_blocks=14)
+        if is_draining:
+            market.step([(name, workers.SetAsk(role, market.price, 0))])
+        renewals = [sent for sent in play(market, 11 * MINUTE) if sent.who == name and sent.call == workers.Renew(role)]
+        assert len(renewals) >= 3
+        require_settled_unfined(market, task_id)
+
+
+@pytest.mark.extended
+def test_a_task_settles_in_half_an_hour_although_its_solver_vanishes() -> None:
+    with open_market(SOLVERS, VERIFIERS) as market:
+        task_id, name = begin_job(market, workers.SOLVER, matmul_blocks=1)
+        market.set_conduct(name, offline=True)
+        assert market.run_to_status(task_id, "settled").attempt == 2
+        assert market.number < 30 * MINUTE
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("role", workers.ROLES)
+def test_a_replaced_worker_stops_computing_when_it_wakes_and_says_why(role: str) -> None:
+    with open_market(SOLVERS, VERIFIERS, gas_per_block=1) as market:  # an audit has more time than a silence
+        task_id, name = begin_job(market, role, matmul_blocks=5)
+        market.set_conduct(name, offline=True)
+        market.run(lambda: account(name) in market.slashes(task_id))
+        market.set_conduct(name, offline=False)
+        market.run(lambda: not market.players[name].heavy, blocks=50)
+        assert "because the chain had not heard from this worker for too long; fined" in market.log()
+        assert "refused" not in market.workers[name].session.log.names()
+
+
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["in time"])
+@pytest.mark.parametrize(("solvers", "away"), [(SOLVERS, 6 * MINUTE), ([SOLVER], 90 * MINUTE)], ids=["in time", "lone"])
+def test_a_restarted_solver_continues_from_its_checkpoint(solvers: list[str], away: int) -> None:
+    with open_market(solvers, VERIFIERS) as market:
+        task_id, name = begin_job(market, workers.SOLVER, matmul_blocks=5)
+        play(market, 5 * MINUTE)
+        market.set_conduct(name, offline=True)
+        play(market, away)
+        market.set_conduct(name, offline=False)
+        market.restart(name)
+        require_settled_unfined(market, task_id)
+        assert dict(market.workers[name].session.log.recent)["resumed"]["step"] >= 2 * TERMS.interval
+
+
+@pytest.mark.extended
+def test_workers_renew_only_after_the_upgrade_and_keep_their_open_task() -> None:
+    with open_market(SOLVERS, VERIFIERS, version=presence.SINCE - 1) as market:
+        assert play(market, 2 * HOUR) == []
+        task_id, _ = begin_job(market, workers.SOLVER, matmul_blocks=14)
+        assert play(market, 5 * MINUTE) == []
+        market.upgrade(Rules.of(system.RULES_VERSION))
+        require_settled_unfined(market, task_id)
+        sent = {(sent.who, type(sent.call), sent.fee) for sent in play(market, 3 * HOUR)}
+        assert sent == {(name, workers.Renew, 0) for name in SOLVERS + VERIFIERS}
+
+
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["1"])
+@pytest.mark.parametrize("seed", range(1, 7))
+def test_workers_that_were_switched_off_a_day_ago_hold_up_no_task(seed: int) -> None:
+    solvers = [f"//Solver{number}" for number in range(21)]
+    verifiers = [f"//Verifier{number}" for number in range(21)]
+    with open_market(solvers, verifiers) as market:
+        for name in solvers[1:] + verifiers[1:]:
+            market.set_conduct(name, offline=True)
+        play(market, DAY)
+        market.chain.seed = seed
+        task_id = submit_with_floor(market)
+        assert not market.run_to_status(task_id, "settled", blocks=15 * MINUTE).slashes
+        assert [audit.status for audit in proofs.AUDITS.get(market.state, task_id).audits] == ["passed"]
