@@ -252,6 +252,7 @@ def test_a_value_is_staked_only_by_a_solver_that_has_agreed_to_it() -> None:
 @pytest.mark.extended
 def test_a_task_that_continues_one_on_a_refuted_base_inherits_its_footing() -> None:
     market = RoundsMarket()
+    market.skip(3)  # so that the shard settles after the dispute, which takes longer if both tasks draw one solver
     shard = market.add_shard(20)
     market.refute_base()
     market.look_at(shard)
