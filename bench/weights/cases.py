@@ -13,6 +13,7 @@ from solvent.bench.weights.governance import governing
 from solvent.bench.weights.groups import grouping
 from solvent.bench.weights.large_programs import SOFTMAXES, of_activations, of_loops, of_setup, submissions
 from solvent.bench.weights.lineage import lineages
+from solvent.bench.weights.presence import coming_and_going
 from solvent.bench.weights.profiles import profiling
 from solvent.bench.weights.proxies import proxying
 from solvent.bench.weights.reports import reporting
@@ -38,6 +39,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, disputes, jackpot, proofs, system, tasks, timestamp, workers
 from solvent.runtime.pallets.disputes.open_disputes import join
 from solvent.runtime.pallets.proofs.lost_disputes import MAXIMUM_WINNERS
+from solvent.runtime.pallets.proofs.storage import SEARCHES
 from solvent.runtime.pallets.tasks.locations import MAXIMUM_LOCATIONS, MAXIMUM_URL
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME
 from solvent.runtime.pallets.tasks.programs import CACHE
@@ -239,6 +241,7 @@ def due_appointment(task_id: bytes, status: str) -> Action:
         proofs.AUDITS.put(ctx.state, task_id, changed)
         index = NUMBER - 10 if status == "searching" else fat.BOARD - 1
         schedule_alone(ctx, proofs.APPOINTMENTS, proofs.Appointment(task_id, 1, index, status))
+        SEARCHES.cursor.put(ctx.state, proofs.APPOINTMENTS.cursor.get(ctx.state))  # as in `due_turn`
         before = len(ctx.events)
         proofs.process_appointments(ctx)
         assert len(ctx.events) > before, f"nothing happened to an audit that is {status}"
@@ -298,6 +301,7 @@ GROUPS = (
     grouping,
     drawing,
     proxying,
+    coming_and_going,
 )
 """The groups of cases, in order. Each starts from the state that the previous one left."""
 

@@ -36,6 +36,8 @@ LOCK = 1_000 * TOKEN
 BOARD = 64
 LIMITS = workers.Limits(2**62, 2**62)
 """The limits that every worker declares. They exclude it from no draw."""
+LEASE = workers.Lease(block=1, renewed=1, due=2**40, expires=2**41, interval=100, has_lapsed=False)
+"""Every worker's lease. A new job changes it, and is watched."""
 REQUIRED_VERSION = 2
 """The runtime version that tasks need, so that each draw checks the workers' versions."""
 SECRET, MANIFEST = hash_tagged(b"bench:secret", b""), hash_tagged(b"bench:manifest", b"")
@@ -137,6 +139,7 @@ def put_worker(state: State, who: bytes, role: str, jobs: tuple[bytes, ...] = ()
     locked = LOCK * len(jobs)
     record = workers.Worker(who, role, 1, 64, bond, locked, 1, jobs, 1, 0, 0)
     workers.WORKERS.put(state, (who, role), record)
+    workers.LEASES.put(state, (who, role), LEASE)
     workers.STAKES[role].update(state, 0, who, bond, 1)
     give_held(state, who, BOND, {workers.bond_reason(role): bond})
 
@@ -156,6 +159,7 @@ def fill_rosters(state: State, size: int = ROSTER_SIZE - 1, roles: tuple[str, ..
                 state, (who, role), workers.Worker(who, role, 1, 64, BOND, 63 * LOCK, 1, other_jobs(63), 0, 0, 0)
             )
             workers.KNOWLEDGE.put(state, (who, role), workers.Knowledge(REQUIRED_VERSION, 1))
+            workers.LEASES.put(state, (who, role), LEASE)
             workers.LIMITS.put(state, (who, role), LIMITS)
             workers.STAKES[role].update(state, 0, who, BOND, 1)
 

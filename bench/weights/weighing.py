@@ -183,7 +183,7 @@ class Case:
 
 
 def call(origin: bytes, args: Record) -> Action:
-    """The code of the call that takes these arguments, with the check for the reserved share of the block."""
+    """The code of the call that takes these arguments, with the checks of its class and fee."""
     pallet = next(
         pallet for pallet in PALLETS if any(declared.arguments is type(args) for declared in pallet.calls.values())
     )
@@ -192,6 +192,7 @@ def call(origin: bytes, args: Record) -> Action:
     def run(ctx: Context) -> None:
         definition.compute_weight(ctx.state, args)
         definition.is_operational(ctx.state, origin, args)
+        definition.is_free(ctx.state, origin, args)
         definition.handler(ctx, origin, args)
 
     return run
