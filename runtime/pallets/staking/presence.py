@@ -158,7 +158,8 @@ def mark_absent(ctx: Context, standing: Container[bytes]) -> None:
 
     Each removal raises the share of everybody else, an attacker's too. So the weight removed within ``unbonding_eras``
     stays under a third of itself plus the weight that remains. A validator that has returned no longer counts as
-    removed, or it could use up this budget by leaving again and again.
+    removed, or it could use up this budget by leaving again and again. Nor does one that is no longer a candidate,
+    which would have lost its seat even if it had been present.
     """
     state = ctx.state
     members = [member for member in session.MEMBERS.get(state) if member.account in standing]
@@ -181,7 +182,7 @@ def _weight_removed_after(state: State, era: int) -> int:
     return sum(absence.weight for absence in absences if absence is not None and absence.era > era)
 
 
-def forget_candidate(state: State, account: bytes) -> None:
+def prune_candidate(state: State, account: bytes) -> None:
     """Prune the records of a former candidate. A member's presence stays until it leaves the set."""
     ABSENT.delete(state, account)
     if account not in SEATED.get(state):

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances
-from solvent.runtime.pallets.staking.presence import forget_candidate
+from solvent.runtime.pallets.staking.presence import prune_candidate
 from solvent.runtime.pallets.staking.storage import (
     CANDIDATES,
     LEDGERS,
@@ -49,7 +49,7 @@ def stop_validating(ctx: Context, account: bytes) -> None:
     candidates = CANDIDATES.get(ctx.state)
     if account in candidates:
         CANDIDATES.put(ctx.state, tuple(other for other in candidates if other != account))
-        forget_candidate(ctx.state, account)
+        prune_candidate(ctx.state, account)
         ctx.deposit(Chilled(account=account))
 
 
