@@ -83,6 +83,15 @@ def test_validators_that_change_in_every_era_take_single_steps() -> None:
     assert [is_skip(step.proof) for step in steps] == [False] * 61
 
 
+def test_absent_validators_still_count_in_the_set_that_a_skip_starts_from() -> None:
+    def removing(rounds: int) -> Callable[[int], Stakes]:
+        """Two of nine validators are removed after each unbonding period."""
+        return lambda era: dict.fromkeys(range(9 - 2 * min(era // 28, rounds)), 10**15)
+
+    assert sum(is_skip(step.proof) for step in prove(History(100, removing(1)))) == 1
+    assert sum(is_skip(step.proof) for step in prove(History(100, removing(2)))) > 1
+
+
 def test_a_pruning_node_takes_single_steps_until_todays_validators_came() -> None:
     steps = prove(History(YEAR, lambda era: {int(era >= 20): 1}, kept_blocks=256))
     assert 20 < len(steps) < 40
