@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import Annotated, Literal, TypedDict
 
 from solvent.rpc.answers.basic_types import AccountJson, AmountJson, HashJson, HeightJson, TimeJson, Word
-from solvent.rpc.answers.chain import EventJson
+from solvent.rpc.answers.chain import EventJson, MomentJson
 from solvent.rpc.answers.node import RoundStateJson, SyncStateJson
 from solvent.runtime.pallets.tasks import PaymentRole
 from solvent.runtime.pallets.workers import Role
 
 RoleJson = Annotated[str, Word(Role)]
+WorkerPresence = Literal["active", "silent", "lapsed", "paused"]
 
 
 class PlaceJson(TypedDict):
@@ -98,6 +99,10 @@ class WorkerJson(TypedDict):
     """An account in one worker role. It is eligible for tasks that need at most runtime version ``rules``. ``earned``
     needs the index.
 
+    Its ``presence`` is ``silent`` once the renewal of its ask is overdue, and ``lapsed`` once the chain has paused the
+    ask for that. ``lastSeen`` is its last renewal; null before runtime version 7, on a chain with one author, and if
+    none is recorded.
+
     Earnings before block ``indexedFrom`` are unknown."""
 
     account: AccountJson
@@ -112,6 +117,8 @@ class WorkerJson(TypedDict):
     faults: int
     slashed: AmountJson
     rules: int
+    presence: WorkerPresence
+    lastSeen: MomentJson | None
     earned: AmountJson | None
     indexedFrom: HeightJson | None
 
@@ -139,7 +146,7 @@ class PassedByJson(TypedDict):
 
 class StandingJson(TypedDict):
     """A worker's eligibility in one role. ``obstacle`` is what keeps it out of ordinary draws, or null. Its ask is
-    ``paused`` after a missed acceptance. ``maxStake`` is per job, and null if only the bond limits it."""
+    ``paused`` after a missed acceptance or a lapse. ``maxStake`` is per job, and null if only the bond limits it."""
 
     role: RoleJson
     obstacle: str | None
@@ -215,7 +222,21 @@ class ValidatorEarningsJson(TypedDict):
     pending: AmountJson
 
 
-class StakeJson(TypedDict):
+class DueBlocksJson(TypedDict):
+    """A validator's ``due`` blocks since it was first elected under runtime version 7, and how many it ``authored``.
+    A block is due in the slot after another block, if it is that validator's turn and no other one authors."""
+
+    due: int
+    authored: int
+
+
+class ValidatorPresenceJson(TypedDict):
+    lastSeen: MomentJson | None
+    absent: bool
+    dueBlocks: DueBlocksJson | None
+
+
+class StakeJson(ValidatorPresenceJson):
     """An account as a validator. It is ``active`` if its session key is in the active validator set."""
 
     stake: AmountJson
@@ -261,9 +282,12 @@ class HistoryItemJson(TypedDict):
     events: list[EventJson]
 
 
-class ValidatorJson(TypedDict):
+class ValidatorJson(ValidatorPresenceJson):
     """An active validator. ``share`` is its share of the weight, in parts per 10^9. ``newestRules`` is the newest
-    runtime version that its node is known to support."""
+    runtime version that its node is known to support.
+
+    ``lastSeen`` is its last block or report of presence. That and ``dueBlocks`` are null if the chain has no record, as
+    before runtime version 7. Elections skip an ``absent`` validator, which leaves the set with the era."""
 
     account: AccountJson | None
     sessionKey: AccountJson
@@ -272,8 +296,8 @@ class ValidatorJson(TypedDict):
     newestRules: int
 
 
-class CandidateJson(TypedDict):
-    """A validator candidate that is not in the active set."""
+class CandidateJson(ValidatorPresenceJson):
+    """A validator candidate that is not in the active set. Elections skip it while it is ``absent``."""
 
     account: AccountJson
     stake: AmountJson

@@ -21,6 +21,7 @@ from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.profiles import ProfileStatus
 from solvent.runtime.pallets.proofs import AuditStatus, BoardPhase, Footing, Shortage
 from solvent.runtime.pallets.tasks import Assurance, Mode, Payment, PoolEstimate, Requirements, TaskSpec, TaskStatus
+from solvent.runtime.pallets.workers import Role
 
 TaskSpecJson = Annotated[ObjectJson, Rendered(TaskSpec)]
 AssuranceJson = Annotated[ObjectJson, Rendered(Assurance)]
@@ -63,8 +64,9 @@ class VerifierPoolJson(TypedDict):
 
 class DrawnPoolJson(TypedDict):
     """Of all draws for one attempt's proof, the pool with the lowest share. ``required`` is the stake that the task
-    asked for. If the wait for it was ``waited_out``, a draw went ahead without it. Once the task has settled,
-    ``replaced`` is how many drawn verifiers declined, missed a deadline or were refuted."""
+    asked for. With ``waited_out``, a draw went ahead with less, because the wait had ended or verifiers had lapsed.
+    Once the task has settled, ``replaced`` is how many drawn verifiers declined, fell silent, missed a deadline or were
+    refuted."""
 
     attempt: AmountJson
     pool: VerifierPoolJson
@@ -305,13 +307,33 @@ class StoredTaskJson(TaskSummaryJson):
     losses: HashJson | None
 
 
+Outlook = Literal["replacement", "no_other", "deadline"]
+
+
+class SilenceJson(TypedDict):
+    """A solver or verifier that should be computing, and is overdue with its renewal. It was last seen at ``since``.
+
+    With the ``outlook`` ``replacement``, it loses the job at clock height ``until``, unless it returns or no other
+    worker qualifies by then. Otherwise ``until`` is its deadline: ``no_other`` worker qualifies now, or only the
+    ``deadline`` applies, as in a task's last attempt or during a demand. ``secondsLeft`` assumes that the clock
+    advances once a slot. It is 0 while a replacement waits for the chain's next check."""
+
+    account: AccountJson
+    role: Annotated[str, Word(Role)]
+    since: MomentJson
+    outlook: Outlook
+    until: AmountJson
+    secondsLeft: int
+
+
 class TaskDetailJson(StoredTaskJson):
     """A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its
-    model. These need the index."""
+    model. These need the index. ``silences`` is the result of `tasks_silences`."""
 
     continuedBy: list[HashJson]
     evaluatedBy: list[HashJson]
     disputes: list[DisputeSummaryJson]
+    silences: list[SilenceJson]
 
 
 ScoreStatus = Literal["scored", "computing", "unsettled", "private", "unavailable", "too_large", "invalid"]
@@ -332,7 +354,7 @@ class ScoreJson(TypedDict):
 
 class TimelineEntryJson(EventJson):
     """An event of a task. ``kind`` is its type, and ``attempt`` the assignment that it belongs to. A heartbeat has a
-    step and a loss."""
+    step and a loss. ``fellSilent`` is set if a worker lost its job by silence, before its deadline."""
 
     kind: str
     attempt: int
@@ -340,6 +362,7 @@ class TimelineEntryJson(EventJson):
     extrinsicHash: HashJson | None
     step: NotRequired[int]
     loss: NotRequired[LossJson]
+    fellSilent: NotRequired[bool]
 
 
 class TimelineNewsJson(TypedDict):

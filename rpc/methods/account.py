@@ -26,6 +26,7 @@ from solvent.rpc.table import MethodTable
 from solvent.rpc.views import blocks
 from solvent.rpc.views.call_subjects import find_task_of_call
 from solvent.rpc.views.pages import CURSOR, LIMIT, require_index, rows_page
+from solvent.rpc.views.presence import render_validator_presence
 from solvent.rpc.views.render import hex_of
 from solvent.rpc.views.workers import workers_of
 from solvent.runtime.block import Slot
@@ -100,6 +101,7 @@ def _validator(state: State, account: bytes) -> StakeJson | None:
         "sessionKey": to_ss58(keys.key) if keys else None,
         "active": any(member.account == account for member in session.MEMBERS.get(state)),
         "earnings": earnings,
+        **render_validator_presence(state, account),
     }
 
 
@@ -148,7 +150,14 @@ def validators(node: NodeView) -> ValidatorsJson:
         authors = [item.author for item in node.ledger.head_header().digest if isinstance(item, Slot)]
         rules = system.RUNTIME_VERSION.get(state)
         known: list[ValidatorJson] = [
-            {"account": None, "sessionKey": to_ss58(key), "weight": "1", "share": PARTS, "newestRules": rules}
+            {
+                "account": None,
+                "sessionKey": to_ss58(key),
+                "weight": "1",
+                "share": PARTS,
+                "newestRules": rules,
+                **render_validator_presence(state, None),
+            }
             for key in authors
         ]
         return {
@@ -176,6 +185,7 @@ def validators(node: NodeView) -> ValidatorsJson:
                 "weight": str(member.weight),
                 "share": member.weight * PARTS // total,
                 "newestRules": newest_rules(state, member, heard),
+                **render_validator_presence(state, member.account),
             }
             for member in members
         ],
@@ -185,12 +195,15 @@ def validators(node: NodeView) -> ValidatorsJson:
 
 
 def _waiting_candidates(state: State) -> list[CandidateJson]:
-    """Return the candidates outside the active set, in the order in which an election ranks them."""
+    """Return the candidates outside the active set, absent ones too, ranked by stake as in an election."""
     active = {member.account for member in session.MEMBERS.get(state)}
     waiting = [candidate for candidate in staking.CANDIDATES.get(state) if candidate not in active]
     stakes = {candidate: staking.stake_of(state, candidate) for candidate in waiting}
     ranked = staking.elect(stakes.items(), len(stakes))
-    return [{"account": to_ss58(candidate), "stake": str(stakes[candidate])} for candidate in ranked]
+    return [
+        {"account": to_ss58(candidate), "stake": str(stakes[candidate]), **render_validator_presence(state, candidate)}
+        for candidate in ranked
+    ]
 
 
 def render_earnings(state: State, account: bytes) -> ValidatorEarningsJson | None:

@@ -14,6 +14,7 @@ from solvent.rpc.answers.tasks import (
     ProofJson,
     ReportJson,
     ScoreJson,
+    SilenceJson,
     TaskDetailJson,
     TaskSummaryJson,
     TimelineEntryJson,
@@ -32,6 +33,7 @@ from solvent.rpc.views.origins import origins_of
 from solvent.rpc.views.pages import CURSOR, LIMIT, mark_complete, require_index, rows_page
 from solvent.rpc.views.render import hex_of, render_record
 from solvent.rpc.views.scalars import f32_number
+from solvent.rpc.views.silences import list_silences
 from solvent.rpc.views.timeline import timeline_page
 from solvent.runtime.codec import decode
 from solvent.runtime.errors import CodecError, DispatchError
@@ -131,7 +133,15 @@ def get_task(node: NodeView, task: bytes) -> TaskDetailJson | None:
         "continuedBy": task_views.successors_of(node, task),
         "evaluatedBy": task_views.successors_of(node, task, evaluations=True),
         "disputes": disputes_of_task(node, state, task),
+        "silences": list_silences(node.ledger, state, task),
     }
+
+
+@TABLE.method("tasks_silences", task=HASH)
+def get_silences(node: NodeView, task: bytes) -> list[SilenceJson]:
+    """List a task's workers that have fallen silent while they compute, and whether they will be replaced. Only workers
+    of runtime version 7 or later are known to be silent, and none on a chain with one author."""
+    return list_silences(node.ledger, node.ledger.state(), task)
 
 
 @TABLE.method("tasks_score", task=HASH)

@@ -7,6 +7,7 @@ scrape time; only RPC calls are counted as they occur.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import get_args
 
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoMetricFamily, Metric
@@ -16,10 +17,13 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from solvent.chain.runtime_upgrades.schedule import readiness, upgrades_to_come
+from solvent.rpc.answers.explorer import WorkerPresence
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.transport.connections import ConnectionLimiter
-from solvent.runtime.pallets import balances, session, system, workers
+from solvent.rpc.views.presence import UNREAD, WorkerCensus, render_validator_presence
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import balances, session, staking, system, workers
 from solvent.runtime.pallets.disputes import DisputeStatus
 from solvent.runtime.pallets.tasks import TaskStatus
 
@@ -33,6 +37,7 @@ class NodeCollector:
     def __init__(self, node: NodeView, gate: ConnectionLimiter) -> None:
         self._node, self._gate = node, gate
         self._counted: dict[str, int] = {}
+        self._censuses = {role: WorkerCensus(role) for role in workers.ROLES}
 
     def collect(self) -> Iterator[Metric]:
         """Yield every metric with its current value."""
@@ -41,6 +46,8 @@ class NodeCollector:
         )
         yield from self._chain()
         yield from self._market()
+        yield self._worker_presence()
+        yield from self._validator_presence()
         yield from self._rpc()
         yield from self._relay()
         if self._node.indexes is not None:
@@ -80,6 +87,38 @@ class NodeCollector:
         yield _gauge("validators", "Validators in the active set", len(session.MEMBERS.get(state)) or 1)
         rosters = [(role, len(workers.ROSTER.get(state, role) or ())) for role in workers.ROLES]
         yield _by("workers", "Bonded workers, by role", "role", rosters)
+
+    def _worker_presence(self) -> Metric:
+        state = self._node.ledger.state()
+        family = GaugeMetricFamily(
+            PREFIX + "workers_by_presence", "Bonded workers, by role and presence", labels=["role", "presence"]
+        )
+        for role, census in self._censuses.items():
+            counts = census.count(state)
+            for presence in (*get_args(WorkerPresence), UNREAD):
+                family.add_metric([role, presence], counts[presence])
+        return family
+
+    def _validator_presence(self) -> Iterator[Metric]:
+        """Only members of the active set get a label, so the number of seats bounds the series."""
+        state = self._node.ledger.state()
+        absent = sum(1 for _ in staking.ABSENT.keys(state))
+        yield _gauge("validators_absent", "Validators that elections skip as absent", absent)
+        seen = []
+        due = []
+        authored = []
+        for member in session.MEMBERS.get(state):
+            address = to_ss58(member.account)
+            presence = render_validator_presence(state, member.account)
+            if presence["lastSeen"] and presence["lastSeen"]["time"]:
+                seen.append((address, presence["lastSeen"]["time"] // 1000))
+            if presence["dueBlocks"]:
+                due.append((address, presence["dueBlocks"]["due"]))
+                authored.append((address, presence["dueBlocks"]["authored"]))
+        yield _by("validator_last_seen_seconds", "A validator's last block or report, in Unix seconds", "account", seen)
+        # These are gauges, since another fork may have counted fewer.
+        yield _by("validator_due_blocks", "Blocks that a validator was due", "account", due)
+        yield _by("validator_due_blocks_authored", "Due blocks that a validator has authored", "account", authored)
 
     def _rpc(self) -> Iterator[Metric]:
         calls = CounterMetricFamily(PREFIX + "rpc_calls", "RPC calls answered", labels=["method", "is_error"])

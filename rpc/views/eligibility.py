@@ -27,7 +27,7 @@ LATE = "the draw began before this worker posted its current ask"
 @dataclass(frozen=True)
 class Eligibility:
     """A worker's eligibility in one role. ``rules`` is its declared runtime version, ``terms`` are its declared limits,
-    ``is_paused`` is whether a missed acceptance has paused its ask, and ``runtime_version`` is the chain's."""
+    ``is_paused`` is whether the chain has paused its ask, and ``runtime_version`` is the chain's."""
 
     worker: Worker
     rules: int
@@ -37,6 +37,8 @@ class Eligibility:
     terms: workers.Terms | None = None
     is_paused: bool = False
     runtime_version: int = system.RULES_VERSION
+    is_lapsed: bool = False
+    """Whether its ask is paused because it was not renewed."""
 
     @property
     def maximum_stake(self) -> int | None:
@@ -62,6 +64,8 @@ class Eligibility:
             return f"it has unbonded; run `{start}` to register again"
         if worker.bond < least:
             return f"its bond of {format_amount(worker.bond)} is below the minimum of {show_amount(least, 'up')}"
+        if self.is_lapsed:
+            return f"its ask was not renewed, and has lapsed; it resumes by itself once `{start}` runs"
         if self.is_paused:
             return f"it missed a deadline to accept, so the chain paused its ask; run `{start}` to resume"
         if not worker.capacity:
@@ -84,7 +88,9 @@ class Eligibility:
         if me == task.submitter:
             return "this account submitted the task, and cannot work on its own tasks"
         if any(entry.account == me for entry in task.slashes):
-            return "this worker was drawn, but missed a deadline or was refuted; its earnings show the slash"
+            return (
+                "this worker was drawn, but fell silent, missed a deadline or was refuted; its earnings show the slash"
+            )
         if me == task.solver or any(entry.account == me for entry in task.payments):
             return ""
         audits = [entry.status for entry in (board.audits if board else ()) if entry.verifier == me]

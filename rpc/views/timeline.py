@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from solvent.rpc.answers.basic_types import PageJson
 from solvent.rpc.answers.tasks import TimelineEntryJson
@@ -15,9 +15,13 @@ from solvent.rpc.views import blocks
 from solvent.rpc.views.pages import page_of
 from solvent.rpc.views.render import hex_of
 from solvent.rpc.views.scalars import f32_number
+from solvent.runtime import registry
 from solvent.runtime.block import Extrinsic, decode_extrinsic, extrinsic_hash
 from solvent.runtime.codec import decode
 from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallet import EventRecord
+from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets.workers.presence import FELL_SILENT
 
 OTHER_WORDS = {
     "tasks.Progressed": "heartbeat",
@@ -100,4 +104,19 @@ def entry_of(node: NodeView, key: bytes, value: bytes) -> TimelineEntryJson:
     if entry["kind"] == "heartbeat":
         fields = entry["fields"]
         entry["step"], entry["loss"] = int(fields["step"]), f32_number(int(fields["loss_bits"]))
+    if is_for_silence(executed.outcome.events, position):
+        entry["fellSilent"] = True
     return entry
+
+
+def is_for_silence(events: Sequence[EventRecord], position: int) -> bool:
+    """Return whether a block's event replaces a silent worker. A solver's reason comes with an event that follows."""
+    record = registry.decode_event(events[position])
+    if isinstance(record, proofs.VerifierReplaced):
+        return record.reason == FELL_SILENT
+    if not isinstance(record, tasks.TrainingMissed):
+        return False
+    for later in map(registry.decode_event, events[position + 1 :]):
+        if isinstance(later, tasks.Pooled) and later.task == record.task:
+            return later.reason == FELL_SILENT
+    return False

@@ -7,12 +7,14 @@ from itertools import islice
 
 from solvent.rpc.answers.explorer import WorkerJson
 from solvent.rpc.node_view import NodeView
+from solvent.rpc.views import blocks
 from solvent.rpc.views.eligibility import LATEST_TASKS, Eligibility
 from solvent.rpc.views.pages import indexed_from, require_index
+from solvent.rpc.views.presence import find_last_renewal, find_presence
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system, workers
-from solvent.runtime.pallets.workers import Worker
+from solvent.runtime.pallets.workers import Worker, presence
 from solvent.runtime.state import State
 
 
@@ -20,6 +22,7 @@ def render_worker(node: NodeView, state: State, worker: Worker) -> WorkerJson:
     """Render one account in one worker role."""
     known = workers.KNOWLEDGE.get(state, (worker.account, worker.role))
     earned = None if node.indexes is None else str(require_index(node).sums(worker.account).earned)
+    last_renewal = find_last_renewal(state, worker.account, worker.role)
     return {
         "account": to_ss58(worker.account),
         "role": worker.role,
@@ -33,6 +36,8 @@ def render_worker(node: NodeView, state: State, worker: Worker) -> WorkerJson:
         "faults": worker.faults,
         "slashed": str(worker.slashed),
         "rules": known.rules if known else system.FIRST_RULES,
+        "presence": find_presence(state, worker),
+        "lastSeen": blocks.moment(node.ledger, last_renewal) if last_renewal else None,
         "earned": earned,
         "indexedFrom": None if node.indexes is None else indexed_from(node.indexes),
     }
@@ -56,7 +61,10 @@ def list_eligibilities(state: State, account: bytes) -> list[Eligibility]:
             leaving = workers.UNBONDING.get(state, (account, role)) or ()
             rules = known.rules if known else system.FIRST_RULES
             agreed = workers.TERMS.get(state, (account, role)), workers.PAUSED.contains(state, (account, role))
-            eligibilities.append(Eligibility(worker, rules, leaving, network, clock, *agreed, runtime_version))
+            is_lapsed = presence.has_lapsed(state, account, role)
+            eligibilities.append(
+                Eligibility(worker, rules, leaving, network, clock, *agreed, runtime_version, is_lapsed)
+            )
     return eligibilities
 
 

@@ -318,6 +318,11 @@ export interface MethodTypes {
    * results in the settled state. It does not check the submitter's program or rows; `solvent verify` does that.
    */
   "tasks_score": { params: [task: string] | { task: string }; result: Score | null };
+  /**
+   * List a task's workers that have fallen silent while they compute, and whether they will be replaced. Only workers
+   * of runtime version 7 or later are known to be silent, and none on a chain with one author.
+   */
+  "tasks_silences": { params: [task: string] | { task: string }; result: Array<Silence> };
   /** List a task's events, oldest first: assignments, heartbeats, proofs, audits, disputes and payments. */
   "tasks_timeline": { params: [task: string, limit?: number | null, cursor?: string | null] | { task: string; limit?: number | null; cursor?: string | null }; result: PageOfTimelineEntry };
   /** End a subscription created by `tasks_subscribeTimeline`, and return whether it existed. */
@@ -1047,8 +1052,8 @@ export interface Brought { task: string; root: string; tensors: number | null; b
  */
 export interface Call { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; proxyFor: string | null }
 
-/** A validator candidate that is not in the active set. */
-export interface Candidate { account: string; stake: string }
+/** A validator candidate that is not in the active set. Elections skip it while it is `absent`. */
+export interface Candidate { lastSeen: Moment | null; absent: boolean; dueBlocks: DueBlocks | null; account: string; stake: string }
 
 /** An account's vote. Its tokens unlock at clock height `free` if the current result stands. */
 export interface Cast { referendum: number; aye: boolean; conviction: number; amount: string; free: string }
@@ -1120,13 +1125,19 @@ export interface DisputeSummary { dispute: number; task: string; attempt: number
 
 /**
  * Of all draws for one attempt's proof, the pool with the lowest share. `required` is the stake that the task asked
- * for. If the wait for it was `waited_out`, a draw went ahead without it. Once the task has settled, `replaced` is how
- * many drawn verifiers declined, missed a deadline or were refuted.
+ * for. With `waited_out`, a draw went ahead with less, because the wait had ended or verifiers had lapsed. Once the
+ * task has settled, `replaced` is how many drawn verifiers declined, fell silent, missed a deadline or were refuted.
  */
 export interface DrawnPool { attempt: string; pool: VerifierPool; required: string; waited_out: boolean; replaced: string }
 
 /** The result of a dry run. */
 export interface DryRun { ok: boolean; error: Error | null; fee: string; weight: string; events: Array<Emitted> }
+
+/**
+ * A validator's `due` blocks since it was first elected under runtime version 7, and how many it `authored`. A block
+ * is due in the slot after another block, if it is that validator's turn and no other one authors.
+ */
+export interface DueBlocks { due: number; authored: number }
 
 /**
  * An instalment of `payment`, due at clock height `height` if the treasury can fund it. `missed` counts the times that
@@ -1659,6 +1670,16 @@ export interface Shortage { attempt: string; until: string; stake: string; wante
 /** A block, with its own encoded justification if one is stored. */
 export interface SignedBlock { block: BlockBody; justifications: Array<Array<string>> | null }
 
+/**
+ * A solver or verifier that should be computing, and is overdue with its renewal. It was last seen at `since`. With
+ * the `outlook` `replacement`, it loses the job at clock height `until`, unless it returns or no other worker
+ * qualifies by then. Otherwise `until` is its deadline: `no_other` worker qualifies now, or only the `deadline`
+ * applies, as in a task's last attempt or during a demand. `secondsLeft` assumes that the clock advances once a slot.
+ * It is 0 while a replacement waits for the chain's next check.
+ * - `role`: solver, verifier; later releases may add values
+ */
+export interface Silence { account: string; role: string; since: Moment; outlook: "replacement" | "no_other" | "deadline"; until: string; secondsLeft: number }
+
 /** The source of an instruction's input: a register, or a tensor element that was posted as an operand. */
 export interface Source { kind?: "register" | "load" | "load_at"; register?: number; space?: string; tensor?: number; element?: string; name?: string; dtype?: string; operand?: number | null }
 
@@ -1666,11 +1687,11 @@ export interface Source { kind?: "register" | "load" | "load_at"; register?: num
 export interface Stage { currentWeight: number; missing: Array<string> }
 
 /** An account as a validator. It is `active` if its session key is in the active validator set. */
-export interface Stake { stake: string; sessionKey: string | null; active: boolean; earnings: ValidatorEarnings | null }
+export interface Stake { lastSeen: Moment | null; absent: boolean; dueBlocks: DueBlocks | null; stake: string; sessionKey: string | null; active: boolean; earnings: ValidatorEarnings | null }
 
 /**
  * A worker's eligibility in one role. `obstacle` is what keeps it out of ordinary draws, or null. Its ask is `paused`
- * after a missed acceptance. `maxStake` is per job, and null if only the bond limits it.
+ * after a missed acceptance or a lapse. `maxStake` is per job, and null if only the bond limits it.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Standing { role: string; obstacle: string | null; paused: boolean; maxStake: string | null; privateTasks: boolean; passedBy: Array<PassedBy> }
@@ -1729,11 +1750,11 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
 
 /**
  * A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its model.
- * These need the index.
+ * These need the index. `silences` is the result of `tasks_silences`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
-export interface TaskDetail { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; indexedFrom: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; evaluatedBy: Array<string>; disputes: Array<DisputeSummary> }
+export interface TaskDetail { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; indexedFrom: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; evaluatedBy: Array<string>; disputes: Array<DisputeSummary>; silences: Array<Silence> }
 
 /**
  * The description of one training task. The hash of its canonical bytes is the task's id.
@@ -1783,9 +1804,9 @@ export interface TaskSummary { task: string; name: string | null; kind: "trainin
 
 /**
  * An event of a task. `kind` is its type, and `attempt` the assignment that it belongs to. A heartbeat has a step and
- * a loss.
+ * a loss. `fellSilent` is set if a worker lost its job by silence, before its deadline.
  */
-export interface TimelineEntry { block: string; blockHash: string; time: number | null; index: number; extrinsic: number; pallet: string; name: string; fields: { [name: string]: unknown }; kind: string; attempt: number; signer: string | null; extrinsicHash: string | null; step?: number; loss?: number | string }
+export interface TimelineEntry { block: string; blockHash: string; time: number | null; index: number; extrinsic: number; pallet: string; name: string; fields: { [name: string]: unknown }; kind: string; attempt: number; signer: string | null; extrinsicHash: string | null; step?: number; loss?: number | string; fellSilent?: boolean }
 
 /** A task's summary, and the entries that are new in its timeline. */
 export interface TimelineNews { task: TaskSummary | null; entries: Array<TimelineEntry> }
@@ -1834,9 +1855,11 @@ export interface Upgrade { version: number; height: string; isKnown: boolean; re
 
 /**
  * An active validator. `share` is its share of the weight, in parts per 10^9. `newestRules` is the newest runtime
- * version that its node is known to support.
+ * version that its node is known to support. `lastSeen` is its last block or report of presence. That and `dueBlocks`
+ * are null if the chain has no record, as before runtime version 7. Elections skip an `absent` validator, which leaves
+ * the set with the era.
  */
-export interface Validator { account: string | null; sessionKey: string; weight: string; share: number; newestRules: number }
+export interface Validator { lastSeen: Moment | null; absent: boolean; dueBlocks: DueBlocks | null; account: string | null; sessionKey: string; weight: string; share: number; newestRules: number }
 
 /**
  * A validator's recorded earnings: the `blocks` that it authored, and its income from `taskFees` and
@@ -1875,10 +1898,12 @@ export interface Voter { account: string; usable: string; held: string; locks: A
 
 /**
  * An account in one worker role. It is eligible for tasks that need at most runtime version `rules`. `earned` needs
- * the index. Earnings before block `indexedFrom` are unknown.
+ * the index. Its `presence` is `silent` once the renewal of its ask is overdue, and `lapsed` once the chain has paused
+ * the ask for that. `lastSeen` is its last renewal; null before runtime version 7, on a chain with one author, and if
+ * none is recorded. Earnings before block `indexedFrom` are unknown.
  * - `role`: solver, verifier; later releases may add values
  */
-export interface Worker { account: string; role: string; price: string; capacity: number; bond: string; locked: string; since: string; jobs: Array<string>; completed: number; faults: number; slashed: string; rules: number; earned: string | null; indexedFrom: string | null }
+export interface Worker { account: string; role: string; price: string; capacity: number; bond: string; locked: string; since: string; jobs: Array<string>; completed: number; faults: number; slashed: string; rules: number; presence: "active" | "silent" | "lapsed" | "paused"; lastSeen: Moment | null; earned: string | null; indexedFrom: string | null }
 
 export interface WorkerRoles { account: string; roles: Array<Worker>; unbonding: Array<Unbonding> }
 

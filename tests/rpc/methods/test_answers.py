@@ -104,6 +104,7 @@ def parameters(disputed_chain: DisputedTaskChain) -> dict[str, list[list[Any]]]:
         "tasks_origins": [[disputed_chain.task], [nothing]],
         "tasks_program": [["0x" + spec.program.hex()], ["0x" + spec.init_program.hex()], [nothing]],
         "tasks_progress": [[disputed_chain.task]],
+        "tasks_silences": [[disputed_chain.task], [nothing]],
         "tasks_subscribeTimeline": [[disputed_chain.task], [nothing]],
         "tasks_score": [[disputed_chain.task], [nothing]],
         "tasks_timeline": [[disputed_chain.task, 100]],

@@ -58,7 +58,8 @@ def test_candidates_outside_the_active_set_are_listed(tmp_path: Path, monkeypatc
         view = View(network, tmp_path)
         monkeypatch.setattr(view.ledger, "state", lambda: chain.state)
         waiting = ask(view, "explorer_validators")["result"]["waiting"]
-        assert waiting == [{"account": to_ss58(account("//Dave")), "stake": str(MINIMUM)}]
+        never_seated = {"lastSeen": None, "absent": False, "dueBlocks": None}
+        assert waiting == [{"account": to_ss58(account("//Dave")), "stake": str(MINIMUM), **never_seated}]
         view.indexes.close()
 
 

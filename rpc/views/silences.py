@@ -1,0 +1,81 @@
+"""A task's silent workers, and what will become of their jobs. The runtime has the rules; clients only word this."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import NamedTuple
+
+from solvent.chain.ledger import Ledger
+from solvent.rpc.answers.tasks import Outlook, SilenceJson
+from solvent.rpc.views import blocks
+from solvent.rpc.views.presence import find_last_renewal
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import proofs, system, tasks, workers
+from solvent.runtime.pallets.proofs import silence as verifier_silence
+from solvent.runtime.pallets.tasks import silence as solver_silence
+from solvent.runtime.state import State
+
+
+class _SilentJob(NamedTuple):
+    """The job of a silent worker. ``last_call`` is the block of its last recorded call about the task, or 0."""
+
+    account: bytes
+    role: str
+    last_call: int
+    deadline: int
+    replaceable_from: int | None
+    has_replacement: Callable[[], bool]
+
+
+def list_silences(ledger: Ledger, state: State, task_id: bytes) -> list[SilenceJson]:
+    """Render the workers that should be computing for a task, and are silent."""
+    return [_render(ledger, state, job) for job in _find_silent_jobs(state, task_id)]
+
+
+def _find_silent_jobs(state: State, task_id: bytes) -> Iterator[_SilentJob]:
+    if silence := solver_silence.find_silence(state, task_id):
+        task = tasks.require_task(state, task_id)
+        heartbeat = tasks.PROGRESS.get(state, task_id)
+        yield _SilentJob(
+            account=task.solver,
+            role=workers.SOLVER,
+            last_call=heartbeat.block if heartbeat else 0,
+            deadline=task.deadline,
+            replaceable_from=silence.replaceable_from,
+            has_replacement=partial(solver_silence.has_replacement, state, task_id),
+        )
+    board = proofs.AUDITS.get(state, task_id)
+    for audit in board.audits if board else ():
+        if silence := verifier_silence.find_silence(state, task_id, audit.verifier):
+            yield _SilentJob(
+                account=audit.verifier,
+                role=workers.VERIFIER,
+                last_call=audit.accepted,
+                deadline=audit.deadline,
+                replaceable_from=silence.replaceable_from,
+                has_replacement=partial(verifier_silence.has_replacement, state, task_id, audit.verifier),
+            )
+
+
+def _render(ledger: Ledger, state: State, job: _SilentJob) -> SilenceJson:
+    outlook, until = _find_outlook(job)
+    blocks_left = max(until - system.CLOCK.get(state), 0)
+    last_block = max(find_last_renewal(state, job.account, job.role), job.last_call)
+    return {
+        "account": to_ss58(job.account),
+        "role": job.role,
+        "since": blocks.moment(ledger, last_block),
+        "outlook": outlook,
+        "until": str(until),
+        "secondsLeft": blocks_left * system.parameters(state).block.slot_milliseconds // 1000,
+    }
+
+
+def _find_outlook(job: _SilentJob) -> tuple[Outlook, int]:
+    """Return what ends a job if nothing changes, and from which clock height."""
+    if job.replaceable_from is None:
+        return "deadline", job.deadline
+    if not job.has_replacement():
+        return "no_other", job.deadline
+    return "replacement", job.replaceable_from
