@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
+from dataclasses import asdict, replace
 from typing import Any
 
 import click
@@ -106,5 +106,6 @@ def _progress_document(snapshot: Snapshot) -> dict[str, Any]:
         "loss": snapshot.loss,
         "waits_for": snapshot.shortage or None,
         "declined": {"solvers": declines.count, "others": declines.others} if declines else None,
+        "silences": [asdict(silence) for silence in snapshot.silences],
         "profile": profile,
     }

@@ -19,11 +19,12 @@ from solvent.ml.submitter.retry import Waiting, log, repeat
 from solvent.ml.submitter.tasks.declines import Declines, count_other_solvers, read_declines
 from solvent.ml.submitter.tasks.dev_failures import WorkerWatch
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch
+from solvent.ml.submitter.tasks.silences import Silence, fetch_silences
 from solvent.ml.training.updates import ENDS, find_update_ends
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles import Finding
 from solvent.runtime.pallets.proofs import Board
-from solvent.runtime.pallets.proofs.storage import HEARING, SEARCHING, WINDOW
+from solvent.runtime.pallets.proofs.storage import HEARING, OPENED, SEARCHING, WINDOW
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.storage import (
@@ -39,6 +40,7 @@ from solvent.runtime.pallets.tasks.storage import (
     PROVED,
     TRAINING,
 )
+from solvent.runtime.pallets.workers import presence
 
 AUDIT_STAGES = {"opened": "replaying", "sealed": "committed", "called": "revealing", "confirmed": "refuted the proof"}
 """Plain words for the statuses of audits that need them."""
@@ -46,6 +48,8 @@ FIRST_DIAGNOSIS = 32
 """After how many blocks without a solver a `Watcher` looks for the cause."""
 DIAGNOSIS_BLOCKS = 64
 """The blocks between two such searches. They are rare, since each reads every worker."""
+SILENCE_BLOCKS = 10
+"""The blocks between two questions about a task's silent workers."""
 
 
 @dataclass(frozen=True)
@@ -73,6 +77,8 @@ class Snapshot:
     """Whether a `Watcher` has found that all workers support its runtime version, so that this is not why it waits."""
     declines: Declines | None = None
     """The solvers that have declined it, until one accepts."""
+    silences: tuple[Silence, ...] = ()
+    """The workers that should be computing and are silent, as a `Watcher` has found."""
 
     def count_updates(self, steps: int) -> int:
         """Return the number of optimizer updates in the task's first ``steps``."""
@@ -126,6 +132,8 @@ class Snapshot:
         status = self.task.status
         if self.is_demanded:
             return "waiting for the demanded model"
+        if self.silences:
+            return "; ".join(map(str, self.silences))
         if self.shortage:
             return f"waiting for {self.shortage}"
         if status in (PROVED, AUDITING) and self.board is not None:
@@ -159,7 +167,7 @@ class Snapshot:
         return self.loss is not None and not is_evaluation(self.task.spec.scalar_names)
 
     def __str__(self) -> str:
-        if self.task.status != TRAINING or not self.has_training_loss:
+        if self.task.status != TRAINING or not self.has_training_loss or self.silences:
             return self.stage
         updates_done = self.count_updates(self.step)
         updates = self.count_updates(self.task.spec.steps)
@@ -321,6 +329,23 @@ class _Diagnosis(NamedTuple):
     declines: Declines | None
 
 
+class _SilenceReport(NamedTuple):
+    """The silent ones among the workers that were ``computing`` for a task at a block."""
+
+    block_number: int
+    computing: tuple[bytes, ...]
+    silences: tuple[Silence, ...]
+
+
+def _list_computing(snapshot: Snapshot) -> tuple[bytes, ...]:
+    """Return the accounts that are training or replaying a task."""
+    if snapshot.task.status == TRAINING:
+        return (snapshot.task.solver,)
+    if snapshot.over or snapshot.board is None:
+        return ()
+    return tuple(audit.verifier for audit in snapshot.board.audits if audit.status == OPENED)
+
+
 class _PollReader(CachingClient):
     """A `Watcher`'s own client. It only reads storage, so it need not know the best block's header."""
 
@@ -330,7 +355,10 @@ class _PollReader(CachingClient):
 
 
 class Watcher:
-    """Polls tasks, with one or two calls to the node per poll for all of them together. Mutable."""
+    """Polls tasks, with one or two calls to the node per poll for all of them together. Mutable.
+
+    On a network that replaces silent workers, a task that is being computed costs another call every `SILENCE_BLOCKS`.
+    """
 
     def __init__(self, client: Client) -> None:
         self._reader = _PollReader(client) if type(client) is Client else client
@@ -339,13 +367,35 @@ class Watcher:
         """By runtime version: the block at which the workers were read, and whether all supported it."""
         self._advised: set[tuple[bytes, bool]] = set()
         """The tasks whose declines were explained, and whether no solver was left then."""
+        self._silence_reports: dict[bytes, _SilenceReport] = {}
+        self._announced: dict[bytes, set[tuple[str, str]]] = {}
+        """By task: the account and outlook of each current silence that has had its notice."""
 
     def poll(self, task_ids: Sequence[bytes]) -> dict[bytes, Snapshot | None]:
-        """Return what `poll_task` returns for each task, with the reason if it gets no solver."""
+        """Return what `poll_task` returns for each task, with its silent workers, or why it gets no solver."""
         if isinstance(self._reader, CachingClient):
             self._reader.refresh()
             self._reader.prefetch(tasks.TASKS, task_ids)
-        return {task_id: self._diagnose(task_id, poll_task(self._reader, task_id)) for task_id in task_ids}
+        snapshots = {task_id: self._diagnose(task_id, poll_task(self._reader, task_id)) for task_id in task_ids}
+        return {task_id: self._add_silences(task_id, snapshot) for task_id, snapshot in snapshots.items()}
+
+    def _add_silences(self, task_id: bytes, snapshot: Snapshot | None) -> Snapshot | None:
+        computing = () if snapshot is None else _list_computing(snapshot)
+        if snapshot is None or not computing or not self._can_be_silent():
+            self._silence_reports.pop(task_id, None)
+            return snapshot
+        block_number = self._reader.read(system.NUMBER)
+        report = self._silence_reports.get(task_id)
+        if report is None or report.computing != computing or block_number >= report.block_number + SILENCE_BLOCKS:
+            report = _SilenceReport(block_number, computing, fetch_silences(self._reader, task_id))
+            self._silence_reports[task_id] = report
+        return replace(snapshot, silences=report.silences)
+
+    def _can_be_silent(self) -> bool:
+        """Return whether the chain watches its workers. Elsewhere, asking the node would be a wasted call."""
+        if self._reader.read(system.RUNTIME_VERSION) < presence.SINCE:
+            return False
+        return not self._reader.read(system.PARAMETERS).block.instant_finality
 
     def _diagnose(self, task_id: bytes, snapshot: Snapshot | None) -> Snapshot | None:
         """Add why a task gets no solver. The chain does not record that."""
@@ -372,6 +422,19 @@ class Watcher:
         return replace(snapshot, shortage=diagnosis.shortage, declines=diagnosis.declines)
 
     def advise(self, task_id: bytes, snapshot: Snapshot) -> Iterator[Waiting]:
+        """Yield the new notices on a task's silent workers and declines."""
+        yield from self._announce_silences(task_id, snapshot)
+        yield from self._advise_on_declines(task_id, snapshot)
+
+    def _announce_silences(self, task_id: bytes, snapshot: Snapshot) -> Iterator[Waiting]:
+        """Yield each silence when it begins or its outlook changes, since a terminal cuts off a long bar."""
+        announced = self._announced.get(task_id, set())
+        self._announced[task_id] = {(silence.account, silence.outlook) for silence in snapshot.silences}
+        for silence in snapshot.silences:
+            if (silence.account, silence.outlook) not in announced:
+                yield Waiting(f"Task 0x{task_id.hex()[:8]}: {silence}.")
+
+    def _advise_on_declines(self, task_id: bytes, snapshot: Snapshot) -> Iterator[Waiting]:
         """Yield what to check if solvers have declined a task: once, and again when no other is left."""
         declines = snapshot.declines
         if declines is None or snapshot.over:
@@ -403,7 +466,7 @@ def follow(
 
     :param keys: rotates a private task's keys when a worker leaves its group.
     :param secure: downloads or demands the task's model, as `Delivery.secure` does.
-    :param notify: gets its notices, and advice if solvers decline the task.
+    :param notify: gets its notices, and those on declines and silent workers.
     """
     watcher = Watcher(client)
     worker_watch = WorkerWatch(client)

@@ -1,0 +1,52 @@
+"""`Silence`: a worker that has fallen silent on a task, in words. The node says what follows from it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from solvent.client import Client
+from solvent.errors import RpcFailed
+from solvent.times import show_duration, show_moment
+
+
+@dataclass(frozen=True)
+class Silence:
+    """An item of the RPC method ``tasks_silences``."""
+
+    account: str
+    role: str
+    since_block: int
+    since_time: int | None
+    """In milliseconds since 1970; None if the node lacks that block."""
+    outlook: str
+    seconds_left: int
+    """Until it is replaced, if that is the outlook; otherwise until its deadline."""
+
+    def __str__(self) -> str:
+        silent = f"{self.role} silent since {show_moment(self.since_block, self.since_time)}"
+        time_left = show_duration(self.seconds_left)
+        if self.outlook == "replacement":
+            when = f"in {time_left}" if self.seconds_left else "at the chain's next check"
+            return f"{silent}; replaced {when} if another is online"
+        if self.outlook == "no_other":
+            return f"{silent}; no other {self.role} can take over now, and its deadline is in {time_left}"
+        return f"{silent}; it has until its deadline, in {time_left}"
+
+
+def fetch_silences(client: Client, task_id: bytes) -> tuple[Silence, ...]:
+    """Return a task's silent workers; none if the node does not report them, which must not end a run."""
+    try:
+        items = client.call("tasks_silences", f"0x{task_id.hex()}")
+    except RpcFailed:
+        return ()
+    return tuple(
+        Silence(
+            account=item["account"],
+            role=item["role"],
+            since_block=int(item["since"]["block"], 16),
+            since_time=item["since"]["time"],
+            outlook=item["outlook"],
+            seconds_left=item["secondsLeft"],
+        )
+        for item in items
+    )

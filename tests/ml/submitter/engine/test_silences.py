@@ -1,0 +1,83 @@
+"""What those who follow a task read when its worker falls silent."""
+
+from __future__ import annotations
+
+import io
+from datetime import date, datetime, time
+from typing import Any, cast
+
+import pytest
+
+from solvent.client import Client
+from solvent.errors import RpcFailed
+from solvent.ml.submitter.events import TaskProgress
+from solvent.ml.submitter.tasks.silences import Silence
+from solvent.ml.submitter.tasks.snapshots import SILENCE_BLOCKS, Snapshot, Watcher
+from solvent.ml.submitter.train_call.training_bar import TrainingBar
+from solvent.times import show_moment
+from tests.rpc.absences import silence_worker
+from tests.rpc.state_node import StateNode
+from tests.runtime.market.presence_market import PresenceMarket
+
+
+def poll(watcher: Watcher, market: PresenceMarket) -> Snapshot:
+    snapshot = watcher.poll([market.task_id])[market.task_id]
+    assert snapshot is not None
+    return snapshot
+
+
+@pytest.mark.parametrize(("role", "minutes", "stage"), [("solver", 5, "training"), ("verifier", 15, "audit replaying")])
+def test_a_silence_is_announced_once_and_shown_until_the_worker_returns(role: str, minutes: int, stage: str) -> None:
+    market = PresenceMarket(solvers=2, verifiers=2)
+    name = silence_worker(market, role)
+    node = StateNode(market)
+    watcher = Watcher(cast(Client, node))
+    snapshot = poll(watcher, market)
+    assert str(snapshot).startswith(f"{role} silent since block ")
+    assert str(snapshot).endswith(f"; replaced in about {minutes} minutes if another is online")
+
+    (notice,) = watcher.advise(market.task_id, snapshot)
+    output = io.StringIO()
+    bar = TrainingBar("model", [1], output)
+    bar(notice)
+    assert snapshot.stage in output.getvalue()
+    assert snapshot.stage in str(TaskProgress("model", "", snapshot))
+
+    market.run(1)
+    assert list(watcher.advise(market.task_id, poll(watcher, market))) == []
+    assert node.called == ["tasks_silences"]
+
+    market.online.append(name)
+    market.run(SILENCE_BLOCKS)
+    assert poll(watcher, market).stage == stage
+
+
+def test_a_node_without_the_method_is_followed_as_before() -> None:
+    class OlderNode(StateNode):
+        def call(self, method: str, *params: Any) -> Any:
+            raise RpcFailed(-32601, "unknown method")
+
+    market = PresenceMarket(solvers=2)
+    silence_worker(market)
+    assert poll(Watcher(cast(Client, OlderNode(market))), market).stage == "training"
+
+
+@pytest.mark.parametrize(
+    ("outlook", "seconds", "words"),
+    [
+        ("replacement", 40, "replaced in about a minute if another is online"),
+        ("replacement", 0, "replaced at the chain's next check if another is online"),
+        ("no_other", 40_000, "no other solver can take over now, and its deadline is in about 11 hours"),
+        ("deadline", 300_000, "it has until its deadline, in about 3 days"),
+    ],
+)
+def test_only_a_replacement_is_called_one(outlook: str, seconds: int, words: str) -> None:
+    assert str(Silence("", "solver", 1_200, None, outlook, seconds)) == f"solver silent since block 1,200; {words}"
+
+
+def test_a_time_is_local_and_has_its_date_unless_that_is_today() -> None:
+    def show(day: date) -> str:
+        return show_moment(1, 1000 * int(datetime.combine(day, time(16, 2)).timestamp()))
+
+    assert show(date(2020, 5, 17)) == "2020-05-17 16:02"
+    assert show(date.today()).endswith("16:02")
