@@ -21,6 +21,7 @@ from solvent.ml.submitter.tasks.snapshots import FIRST_DIAGNOSIS, Watcher, take_
 from solvent.runtime.codec import Record, replace
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import balances, disputes, proofs, system, tasks, workers
+from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
 from solvent.runtime.parameters import TOKEN
 
 SUBMITTER, SOLVER, CHEAT, ACCOMPLICE = "//Submitter", "//Solver", "//Cheat", "//Accomplice"
@@ -269,6 +270,39 @@ def test_a_task_waits_for_the_pool_of_its_estimate_and_says_so(has_proof: bool) 
             market.verifier(name, bond=DEFAULT_BOND)
         market.run_to_status(order.task, "settled")
         assert not take_snapshot(client, order.task).shortage
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(("version", "preset"), [(6, "testnet"), (DRAFT, "dev")])
+def test_an_estimate_does_not_mention_lapses_where_there_are_none(version: int, preset: str) -> None:
+    with open_market(version, VERIFIERS[:1], preset, SMALL.limit, faster=1) as market:
+        _, guarantee = estimate(market, SMALL)
+        assert "the task waits" in guarantee.sentences[-1]
+        assert "lapse" not in guarantee.sentences[-1]
+
+
+def test_lapsed_verifiers_end_the_wait_as_estimated_and_still_count_as_colluding() -> None:
+    with open_market(DRAFT, price=SMALL.limit, faster=1) as market:
+        order, before = estimate(market, SMALL)
+        assert "the audit may go ahead below 2,500 SOLV without that wait" in before.sentences[-1]
+        send(market, order)
+        for name in VERIFIERS[2:5]:
+            market.set_conduct(name, offline=True)
+        market.play(lambda: False, LEASE_BLOCKS + 10)
+        market.solver(SOLVER)
+
+        _, after = estimate(market, SMALL._replace(salt=1))
+        assert after.pool is not None
+        assert (after.pool.verifiers, after.pool.all_verifiers) == (2, 5)
+        # The fifth of all stake that may collude is half of this pool.
+        assert after.risk.detection == after.honest_detection // 2
+        assert "could return and collude" in after.warnings[0]
+
+        market.run_to_status(order.task, "settled")
+        drawn = proofs.POOLS.get(market.state, order.task)
+        assert drawn is not None
+        assert drawn.waited_out
+        assert market.number < 2 * LEASE_BLOCKS
 
 
 @VERSIONS

@@ -56,6 +56,8 @@ class Guarantee:
     """For a private task, what holds if only ``bad_share`` of its allowlist's stake is bad."""
     wait_seconds: int
     """How long the task waits after its proof for the pool that it requires."""
+    asks_lapse: bool = False
+    """Whether verifiers that go offline lower the stake that the task waits for."""
 
     @property
     def assurance(self) -> Assurance:
@@ -145,8 +147,14 @@ class Guarantee:
             "guaranteed.",
             f"Below {floor} the task waits for more verifiers, a proof for up to {longest_wait}. Then any verifier may "
             "audit it, and its certificate warns if the pool was still too small.",
-            "Verifiers that decline the audit or miss a deadline count as careless, and cause no wait.",
         ]
+        if self.asks_lapse:
+            sentences.append(
+                "If verifiers' asks lapse after the submission, because they are offline, the audit may go ahead below "
+                f"{floor} without that wait. No probability is guaranteed then, and the certificate warns."
+            )
+        failures = "decline the audit, fall silent in it" if self.asks_lapse else "decline the audit"
+        sentences.append(f"Verifiers that {failures} or miss a deadline count as careless, and cause no wait.")
         return " ".join(sentences)
 
     def _describe_risk(self, risk: Risk) -> str:
@@ -165,6 +173,8 @@ class Guarantee:
             return " A higher price limit admits more."
         if largest is not None and largest.reason in (tasks.Reason.BOND, tasks.Reason.STAKE_LIMIT):
             return " Fewer steps per task, or shorter segments, admit more."
+        if largest is not None and largest.reason == tasks.Reason.PAUSED:
+            return " Paused and lapsed verifiers count until they unbond, since they could return and collude."
         return ""
 
 
@@ -215,6 +225,7 @@ def compute_guarantee(
         shrunk_risk=compute_risk(pools.catch_chance(spec, options, safe_stake), fewest_verifiers),
         allowlist_risk=allowlist_risk,
         wait_seconds=drawn.wait_blocks * slot_milliseconds // 1000 if drawn else 0,
+        asks_lapse=pools.asks_lapse,
     )
 
 

@@ -65,9 +65,9 @@ class Needs(NamedTuple):
     rules: int
     """The runtime version that its workers must support."""
     solvers: int
-    """How many bonded solvers support the task."""
+    """How many active solvers support the task."""
     verifiers: int
-    """How many bonded verifiers support the task."""
+    """How many active verifiers support the task."""
     obstacle: str
     """Why the task would wait; empty if it would not."""
     going: int | None = None
@@ -235,14 +235,16 @@ def reserves_for(
 
 def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate, reserves: Reserves, size: tasks.Footprint) -> str:
     """Explain why a task would wait: too few workers, or their prices, bonds or resource limits. Empty if it won't."""
-    active = {key: worker for key, worker in client.items(workers.WORKERS) if worker.bond and worker.capacity}
+    bonded = {key: worker for key, worker in client.items(workers.WORKERS) if worker.bond}
     limits = dict(client.items(workers.LIMITS))
     for role, count in _count_by_role(spec).items():
         waits = f"It would wait for a {role}"
-        members = {key: worker for key, worker in active.items() if worker.role == role}
+        members = {key: worker for key, worker in bonded.items() if worker.role == role and worker.capacity}
         if len(members) < count:
             verb = "is" if len(members) == 1 else "are"
-            return f"{waits}: it needs {count}, and {len(members)} {verb} registered."
+            registered = sum(worker.role == role for worker in bonded.values())
+            state = "registered" if registered == len(members) else f"active, of {registered:,} registered"
+            return f"{waits}: it needs {count}, and {len(members)} {verb} {state}."
 
         asks = sorted(worker.price for worker in members.values())
         price = asks[count - 1]
@@ -275,9 +277,10 @@ def find_speed_obstacle(client: Client, spec: TaskSpec, minimum_speed: int) -> s
     """Explain that too few workers promise a task's minimum speed. Empty if enough do."""
     if not minimum_speed:
         return ""
-    all_terms = list(client.items(workers.TERMS))
+    terms = dict(client.items(workers.TERMS))
     for role, count in _count_by_role(spec).items():
-        speeds = sorted(terms.speed for (_, worker_role), terms in all_terms if worker_role == role)
+        active = find_active(client, role)
+        speeds = sorted(terms[account, role].speed for account in active if (account, role) in terms)
         promised_speed = speeds[-count] if len(speeds) >= count else 0
         if promised_speed < minimum_speed:
             block = client.read(system.PARAMETERS).block
@@ -300,9 +303,15 @@ def _in_gflops(gas_per_block: int, block: BlockParameters) -> float:
     return speed_in_operations(gas_per_block, block) / 1e9
 
 
+def find_active(client: Client, role: str) -> frozenset[bytes]:
+    """Return the accounts of the bonded workers in a role whose asks are neither paused nor lapsed."""
+    records = (worker for _, worker in client.items(workers.WORKERS))
+    return frozenset(worker.account for worker in records if worker.role == role and worker.bond and worker.capacity)
+
+
 def find_supporting(client: Client, role: str, rules: int) -> frozenset[bytes]:
-    """Return the accounts of the workers in a role that support runtime version ``rules``."""
-    members = frozenset(client.read(workers.ROSTER, role) or ())
+    """Return the accounts of the active workers in a role that support runtime version ``rules``."""
+    members = find_active(client, role)
     if rules == system.FIRST_RULES:
         return members
     declared = [

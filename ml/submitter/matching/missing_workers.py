@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from solvent.amounts import show_amount
 from solvent.client import Client
-from solvent.ml.submitter.matching.market import find_supporting
+from solvent.ml.submitter.matching.market import find_active, find_supporting
 from solvent.ml.submitter.matching.worker_snapshot import build_state, take_worker_snapshot
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import DispatchError
-from solvent.runtime.pallets import groups, tasks, workers
-from solvent.runtime.pallets.workers import consent
+from solvent.runtime.pallets import groups, system, tasks, workers
+from solvent.runtime.pallets.tasks.candidates import build_dry_run
+from solvent.runtime.pallets.workers import consent, presence
 from solvent.runtime.releases.quotes import pool_as_of
 from solvent.runtime.state import State
 
@@ -20,9 +21,9 @@ def describe_shortage(stake: int, required: int) -> str:
 
 
 def do_all_workers_support(client: Client, version: int) -> bool:
-    """Return whether there are solvers and verifiers, and all of them support a runtime version."""
+    """Return whether there are active solvers and verifiers, and all of them support a runtime version."""
     for role in (workers.SOLVER, workers.VERIFIER):
-        members = client.read(workers.ROSTER, role)
+        members = find_active(client, role)
         if not members or not find_supporting(client, role, version).issuperset(members):
             return False
     return True
@@ -36,9 +37,9 @@ def find_shortage(client: Client, task_id: bytes, task: tasks.Task) -> str:
     state = build_state(client, take_worker_snapshot(client))
 
     if requirements is not None and requirements.pool_stake:
-        stake = _compute_pool_stake(state, task_id, task)
-        if stake is not None and stake < requirements.pool_stake:
-            return describe_shortage(stake, requirements.pool_stake)
+        pool = _find_pool(state, task_id, task)
+        if pool is not None and pool.stake < (required := _find_required_stake(state, task_id, task, pool)):
+            return describe_shortage(pool.stake, required)
 
     # Without requirements, having any option asks for such a solver.
     needs_slashable_solver = requirements is None or requirements.slashable
@@ -47,8 +48,18 @@ def find_shortage(client: Client, task_id: bytes, task: tasks.Task) -> str:
     return ""
 
 
-def _compute_pool_stake(state: State, task_id: bytes, task: tasks.Task) -> int | None:
-    """Return the stake of the verifiers that can audit a task today; None if that is unknown."""
+def _find_required_stake(state: State, task_id: bytes, task: tasks.Task, pool: tasks.Pool) -> int:
+    """Return the stake that a task waits for, which verifiers that have lapsed since its submission may lower."""
+    if system.RUNTIME_VERSION.get(state) < presence.SINCE:
+        return tasks.requirements_of(state, task_id).pool_stake
+    ctx = build_dry_run(state)
+    lock = tasks.reservation_of(state, task, workers.VERIFIER)
+    barred = (task.submitter, *task.excluded)
+    return tasks.Candidates(ctx, task, workers.VERIFIER, ctx.number, lock, barred).required_stake(pool)
+
+
+def _find_pool(state: State, task_id: bytes, task: tasks.Task) -> tasks.Pool | None:
+    """Return the verifiers that can audit a task today; None if that is unknown."""
     readers = groups.READERS.get(state, task_id)
     allowlist = {key.account for key in readers.keys} if readers else None
     program = tasks.PROGRAMS.get(state, task.spec.program) or b""
@@ -60,7 +71,7 @@ def _compute_pool_stake(state: State, task_id: bytes, task: tasks.Task) -> int |
         drawn = pool_as_of(state, submission, tasks.options_of(state, task_id), task.submitter, allowlist)
     except DispatchError:  # since a change of the parameters, such a task could not be submitted
         return None
-    return None if drawn is None else drawn.pool.stake
+    return None if drawn is None else drawn.pool
 
 
 def _has_only_unslashable_solvers(state: State) -> bool:

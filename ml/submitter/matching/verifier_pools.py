@@ -20,7 +20,7 @@ from solvent.runtime.pallets.tasks.pricing import count_audited
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.size_limits import sealed_sizes
-from solvent.runtime.pallets.workers import consent
+from solvent.runtime.pallets.workers import consent, presence
 from solvent.runtime.releases.quotes import pool_as_of
 
 if TYPE_CHECKING:
@@ -105,6 +105,11 @@ class Pools:
         return len(sizes) <= limits.maximum_items and sum(sizes) <= limits.maximum_bytes
 
     @cached_property
+    def asks_lapse(self) -> bool:
+        """Whether the chain pauses the asks of workers that go offline."""
+        return self.rules >= presence.SINCE and not system.has_one_author(self._state)
+
+    @cached_property
     def _smallest_bond(self) -> int:
         verifiers = workers.roster(self._state, workers.VERIFIER)
         return min(workers.require_worker(self._state, account, workers.VERIFIER).bond for account in verifiers)
@@ -123,7 +128,10 @@ class Pools:
         return self.compute_floor(estimate) + bad_units
 
     def _compute_bad_stake(self, pool: tasks.Pool, chosen: bool) -> int:
-        """Return the stake that may be careless or collude, in units times parts."""
+        """Return the stake that may be careless or collude, in units times parts.
+
+        Paused and lapsed stake counts too, or colluders could lapse before an estimate and return after it.
+        """
         stake = pool.all_stake
         if chosen:
             stake -= pool.excluded_for(tasks.Reason.ALLOWLIST).stake
@@ -132,6 +140,8 @@ class Pools:
     def count_solvers(self, needed: workers.Limits) -> int:
         """Return how many solvers offer this much memory and disk, or state no limits."""
         solvers = workers.roster(self._state, workers.SOLVER)
+        if self.asks_lapse:  # on earlier runtimes, a resumed run must get the segments that it was quoted
+            solvers = tuple(one for one in solvers if workers.require_worker(self._state, one, workers.SOLVER).capacity)
         offers = (workers.LIMITS.get(self._state, (account, workers.SOLVER)) for account in solvers)
         return sum(limits is None or limits.covers(needed) for limits in offers)
 

@@ -16,7 +16,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.certificates.pools import show_percent
 from solvent.client import Client
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.matching.market import check_programs, find_supporting
+from solvent.ml.submitter.matching.market import check_programs, find_active, find_supporting
 from solvent.ml.submitter.matching.verifier_pools import Pools
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import MarketParameters
@@ -222,7 +222,7 @@ def _list_stake_limits(
     client: Client, bundle: Bundle, choice: Choice, allowlist: Collection[bytes] | None
 ) -> list[int]:
     """Return the most that each solver could stake, of those that would take this task. The list is never empty."""
-    if not client.read(workers.ROSTER, workers.SOLVER):
+    if not find_active(client, workers.SOLVER):
         return [MAXIMUM_AMOUNT]  # the task waits for solvers, whose bonds are unknown
     program = check_bytes(bundle.record.train)
     reserve = compute_reserves(choice.spec, choice.estimate, program, client.read(system.PARAMETERS)).solver
@@ -232,7 +232,7 @@ def _list_stake_limits(
     for key, worker in client.items(workers.WORKERS):
         if worker.role != workers.SOLVER or worker.account not in supporting:
             continue
-        if not worker.capacity or worker.price > choice.spec.price_limit:
+        if worker.price > choice.spec.price_limit:
             continue
         if allowlist is not None and worker.account not in allowlist:
             continue

@@ -113,13 +113,17 @@ def explain_allowlist_shortage(client: Client, allowlist: Allowlist | None, veri
     if allowlist is None:
         return ""
     available = Counter[str]()
+    lapsed = 0
     not_opted_in: list[str] = []
     for account, role in product(allowlist.accounts, workers.ROLES):
         worker = client.read(workers.WORKERS, (account, role))
         declared = client.read(workers.KNOWLEDGE, (account, role))
         if worker is None or not worker.bond or declared is None or declared.rules < PRIVATE_SINCE:
             continue
-        if takes_private(client.read(workers.TERMS, (account, role)), declared.rules):
+        lease = client.read(workers.LEASES, (account, role))
+        if lease is not None and lease.has_lapsed:
+            lapsed += 1
+        elif takes_private(client.read(workers.TERMS, (account, role)), declared.rules):
             available[role] += 1
         elif to_ss58(account) not in not_opted_in:
             not_opted_in.append(to_ss58(account))
@@ -132,6 +136,8 @@ def explain_allowlist_shortage(client: Client, allowlist: Allowlist | None, veri
         f"It would wait: the {len(allowlist.accounts)} allowlisted accounts have {solvers} solvers and {verifiers} "
         f"verifiers that support runtime version {PRIVATE_SINCE}; it needs 1 and {verifiers_needed}."
     )
+    if lapsed:
+        explanation += f" Workers whose asks have lapsed are not counted: {lapsed}."
     if not_opted_in:
         addresses = ", ".join(not_opted_in)
         explanation += (

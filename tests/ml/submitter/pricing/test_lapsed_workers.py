@@ -1,0 +1,60 @@
+"""Estimates and diagnoses do not count on workers whose asks have lapsed."""
+
+from __future__ import annotations
+
+from typing import cast
+
+from solvent.amounts import show_amount
+from solvent.client import Client
+from solvent.ml.submitter.matching.market import find_obstacle, find_speed_obstacle, find_supporting
+from solvent.ml.submitter.matching.missing_workers import find_shortage
+from solvent.ml.submitter.tasks.private_tasks import Allowlist, explain_allowlist_shortage
+from solvent.runtime.pallets import tasks, workers
+from solvent.runtime.pallets.tasks.reserves import NO_RESERVES
+from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
+from tests.rpc.state_node import StateNode
+from tests.runtime.market.market import BOND, SOLVERS, VERIFIERS
+from tests.runtime.market.presence_market import LONG_TASK, PresenceMarket, key_of
+from tests.support.chain import account
+
+SPEED = 1_000
+
+
+def lapse(market: PresenceMarket, *names: str) -> None:
+    market.switch_off(*names)
+    market.run(LEASE_BLOCKS + 10)
+
+
+def test_a_lapsed_solver_meets_no_requirement() -> None:
+    market = PresenceMarket()
+    client = cast(Client, StateNode(market))
+    allowlist = Allowlist("", tuple(map(account, market.online)))
+    for name in market.online:
+        market.submit(name, workers.SetTerms(key_of(name)[1], BOND, private=True, speed=SPEED))
+    assert find_speed_obstacle(client, LONG_TASK, SPEED) == ""
+    assert explain_allowlist_shortage(client, allowlist, 1) == ""
+
+    lapse(market, SOLVERS[0])
+    assert not find_supporting(client, workers.SOLVER, tasks.OPTIONS_SINCE)
+    assert find_speed_obstacle(client, LONG_TASK, SPEED).startswith("It would wait for a solver")
+    assert "lapsed are not counted: 1" in explain_allowlist_shortage(client, allowlist, 1)
+    market.submit_task()
+    footprint = client.read(tasks.FOOTPRINTS, market.task_id)
+    obstacle = find_obstacle(client, LONG_TASK, market.record.estimate, NO_RESERVES, footprint)
+    assert obstacle == "It would wait for a solver: it needs 1, and 0 are active, of 1 registered."
+
+
+def test_a_task_is_not_said_to_wait_for_verifiers_that_lapsed_after_its_submission() -> None:
+    market = PresenceMarket(solvers=0, verifiers=3)
+    market.submit_task(pool_stake=2 * BOND)
+    lapse(market, *VERIFIERS[:2])
+    assert find_shortage(cast(Client, StateNode(market)), market.task_id, market.record) == ""
+
+
+def test_a_task_is_said_to_wait_for_verifiers_that_lapsed_before() -> None:
+    market = PresenceMarket(verifiers=3)
+    lapse(market, *VERIFIERS[:2])
+    market.submit_task(pool_stake=2 * BOND)
+    assert not market.run(100, lambda: market.record.solver)
+    shortage = find_shortage(cast(Client, StateNode(market)), market.task_id, market.record)
+    assert shortage.startswith(f"verifiers with {show_amount(2 * BOND)} of stake")
