@@ -8,6 +8,8 @@ from typing import Any
 import click
 
 from solvent import following
+from solvent.cli.client.presence import list_validators, list_workers
+from solvent.cli.commands import Group
 from solvent.cli.node_warnings import read_indexed_from, warn_if_partial
 from solvent.cli.options import JSON, NODE_URL, option_with_default
 from solvent.cli.output import (
@@ -32,10 +34,20 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances
 from solvent.runtime.state import Map
 
+SECTIONS = {
+    "Accounts": ("balance", "account", "history", "prove"),
+    "Blocks and storage": ("block", "events", "search", "storage", "items"),
+    "Network and market": ("stats", "validators", "workers", "timeline", "dispute"),
+}
 
-@click.group(name="query")
+
+@click.group(name="query", cls=Group, sections=SECTIONS)
 def command() -> None:
     """Read balances, blocks, events and storage from a node."""
+
+
+command.add_command(list_workers)
+command.add_command(list_validators)
 
 
 def reading_options(function: Any) -> Any:
@@ -378,10 +390,15 @@ def timeline(url: str, as_json: bool, task: bytes, follow: bool) -> None:
             if as_json:
                 print_json(entry, indent=None)
                 continue
-            loss = f"step {entry['step']}, loss {entry['loss']}" if entry["kind"] == "heartbeat" else ""
-            say(f"{int(entry['block'], 16):>7}  {entry['attempt']}  {entry['kind']:<18} {loss}")
+            say(f"{int(entry['block'], 16):>7}  {entry['attempt']}  {entry['kind']:<18} {_describe_entry(entry)}")
     if entry is None and not indexed_from:
         say(f"This node has no events of task 0x{task.hex()}; check the id and --url.", err=True)
+
+
+def _describe_entry(entry: dict[str, Any]) -> str:
+    if entry["kind"] == "heartbeat":
+        return f"step {entry['step']}, loss {entry['loss']}"
+    return "fell silent" if entry.get("fellSilent") else ""
 
 
 @command.command()

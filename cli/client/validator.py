@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from solvent.cli.client.presence import show_due_blocks, show_last_seen
 from solvent.cli.client.tx import TxOptions, tx_options
 from solvent.cli.client.validator_memory import export_command, import_command
 from solvent.cli.commands import Group
@@ -137,9 +138,9 @@ def stop(options: TxOptions) -> None:
 @NODE_URL
 @JSON
 def status(account: bytes, url: str, as_json: bool) -> None:
-    """Show validator ACCOUNT's stake, session keys and whether it is active."""
+    """Show validator ACCOUNT's stake, session keys, whether it is active, and when it was last seen."""
     with Client(url, patience=2.0) as client:
-        document = describe(client, account)
+        document = describe(client, account) | _fetch_presence(client, account)
     if as_json:
         print_json(document)
         return
@@ -152,6 +153,11 @@ def status(account: bytes, url: str, as_json: bool) -> None:
         say(f"Unbonding {format_amount(int(chunk['amount']))}, withdrawable in era {chunk['era']}")
     say(f"Candidate {'yes' if document['isCandidate'] else 'no'}")
     say(f"Active    {'yes, with session key ' + document['activeKey'] if document['activeKey'] else 'no'}")
+    if document["absent"]:
+        say("Absent    elections skip it, without a slash, until its node runs and has synced")
+    if document["dueBlocks"] is not None:
+        say(f"Last seen {show_last_seen(document)}")
+        say(f"Authored  {show_due_blocks(document)} (due blocks)")
     if document["key"]:
         is_due = document["session"] >= document["keyEffective"]
         say(f"Key       {document['key']}" + ("" if is_due else f", usable from session {document['keyEffective']}"))
@@ -206,6 +212,16 @@ def describe(client: Client, account: bytes) -> dict[str, Any]:
         "key": _address(keys.key),
         "oldKey": _address(keys.old),
         "keyEffective": keys.effective,
+    }
+
+
+def _fetch_presence(client: Client, account: bytes) -> dict[str, Any]:
+    """Return a validator's presence at the best block. Nodes of earlier releases report none."""
+    validator = client.call("explorer_account", to_ss58(account))["validator"] or {}
+    return {
+        "lastSeen": validator.get("lastSeen"),
+        "absent": validator.get("absent", False),
+        "dueBlocks": validator.get("dueBlocks"),
     }
 
 

@@ -1,0 +1,59 @@
+"""The lists of workers and validators, from this release's nodes and from earlier ones."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from solvent.cli.client import presence, query, validator
+from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
+from tests.rpc.absences import ABSENTEE, lose_validator
+from tests.rpc.state_node import StateNode
+from tests.runtime.market.presence_market import PresenceMarket
+from tests.runtime.pallets.staking.lottery_network import name
+
+NEW_FIELDS = ("presence", "lastSeen", "absent", "dueBlocks")
+
+
+class OlderNode(StateNode):
+    def call(self, method: str, *params: Any) -> Any:
+        def strip(fields: dict[str, Any]) -> dict[str, Any]:
+            return {field: value for field, value in fields.items() if field not in NEW_FIELDS}
+
+        return json.loads(json.dumps(super().call(method, *params)), object_hook=strip)
+
+
+def run(node: StateNode, family: Any, *arguments: str) -> str:
+    with pytest.MonkeyPatch.context() as patch:
+        for module in (presence, validator):
+            patch.setattr(module, "Client", lambda *_, **__: node)
+        result = CliRunner().invoke(family.command, arguments, catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    return " ".join(result.output.split())
+
+
+def test_all_pages_of_workers_are_listed_with_their_presence(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(presence, "PAGE_SIZE", 2)
+    market = PresenceMarket(solvers=2)
+    market.switch_off(market.online[0])
+    market.run(LEASE_BLOCKS + 10)
+    assert "lapsed block 2" in run(StateNode(market), query, "workers")
+    listed = json.loads(run(StateNode(market), query, "workers", "--json"))
+    assert sorted(worker["presence"] for worker in listed) == ["active", "active", "lapsed"]
+    assert "paused unknown" in run(OlderNode(market), query, "workers")
+
+
+def test_an_absent_validator_is_shown_in_the_list_and_in_its_status(monkeypatch: pytest.MonkeyPatch) -> None:
+    network = lose_validator(monkeypatch)
+    listed = run(StateNode(network), query, "validators")
+    assert listed.count("100% of") == 2
+    assert listed.count("absent") == 1
+    status = run(StateNode(network), validator, "status", name(ABSENTEE))
+    assert "Absent elections skip it" in status
+    assert f"% of {network.presence(ABSENTEE).due} (due blocks)" in status
+
+    assert "waiting unknown unknown" in run(OlderNode(network), query, "validators")
+    assert "Last seen" not in run(OlderNode(network), validator, "status", name(ABSENTEE))
