@@ -48,7 +48,7 @@ def test_the_pool_is_shown_with_what_narrowed_it(recorded: RecordedNode, window:
     drawn = {"attempt": "1", "pool": pool, "required": "10000", "waited_out": True}
     recorded.answers["tasks_get"].update(assurance=ASSURANCE, pool=drawn, requirements={"slashable": False})
     window.open("task/0x00")
-    window.wait_for("too small a bond (94.3", "did not return in time", "may keep their stake")
+    window.wait_for("too small a bond (94.3", "from a smaller pool", "may keep their stake")
     assert window.errors(NO_SOCKET) == []
 
 

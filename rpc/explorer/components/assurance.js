@@ -25,7 +25,7 @@ function poolNotes({ pool: drawn, shortage, requirements }) {
   return [
     outside.length ? `Verifier stake that could not be drawn: ${outside.join(", ")}.` : null,
     shortage ? "The audit is waiting for the pool of verifiers that the submitter requires." : null,
-    drawn?.waited_out ? "The pool that the submitter required did not return in time." : null,
+    drawn?.waited_out ? "Verifiers were drawn from a smaller pool than the submitter required." : null,
     Number(drawn?.replaced)
       ? `Drawn verifiers that were replaced: ${drawn.replaced}. Each gave colluding verifiers another chance.`
       : null,

@@ -17,6 +17,7 @@ const TONE = {
   dispute_claimed: "bad",
   acceptance_missed: "bad",
   training_missed: "bad",
+  solver_silent: "bad",
   verdict_against: "bad",
   verdict_near: "good",
   verdict_far: "bad",

@@ -70,7 +70,8 @@ const SENTENCES = {
   assigned: "{who:solver} was drawn as solver from {candidates:candidates}.{until:deadline}",
   accepted: "{who:solver} accepted the task and started it.{until:deadline}",
   acceptance_missed: "{who:solver} missed the deadline to accept and was fined.",
-  training_missed: "{who:solver} missed the training deadline and was fined.",
+  training_missed: "{who:solver} posted no proof in time, and was fined.",
+  solver_silent: "{who:solver} fell silent while it trained. It lost the task, and was fined.",
   settled: "The task settled.",
   failed: "The task failed: {words:reason}.",
   cancelled: "The submitter cancelled the task.",
@@ -155,6 +156,7 @@ const SENTENCES = {
 
 /** kind -> the kind whose sentence fits these fields better, if any. */
 const VARIANTS = {
+  training_missed: (_, { fellSilent }) => fellSilent && "solver_silent",
   verdict: ({ failed }) => failed?.length && "verdict_against",
   verdict_near: ({ failed }) => failed?.length && "verdict_far",
   proof_voided: ({ slashed }) => !Number(slashed) && "proof_dropped",
@@ -170,7 +172,7 @@ const toSnakeCase = (name) => name.replace(/(?!^)([A-Z])/g, "_$1").toLowerCase()
 /** An event's key in `SENTENCES`. Timeline entries have a `kind`; other events go by their name. */
 export function eventKind(entry) {
   const kind = entry.kind ?? toSnakeCase(entry.name);
-  return VARIANTS[kind]?.(entry.fields ?? {}) || kind;
+  return VARIANTS[kind]?.(entry.fields ?? {}, entry) || kind;
 }
 
 /** Fill in a sentence's fields. The split yields repeating triples of text, renderer and field. */

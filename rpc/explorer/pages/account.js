@@ -9,6 +9,7 @@ import { History } from "../components/history.js";
 import { nameOf } from "../lib/known_accounts.js";
 import { clockOf } from "../lib/clock.js";
 import { voterSection } from "../components/voter.js";
+import { lastSeen, presenceBadge } from "../components/presence.js";
 import * as coverage from "../components/coverage.js";
 
 async function load(context, id) {
@@ -72,6 +73,8 @@ export const workerFacts = (worker, kind = "") =>
         "price",
         worker.price === null ? null : [ui.number(worker.price), h("span", { class: "unit" }, " nano-SOLV per gas")],
       ],
+      ["status", presenceBadge(worker)],
+      worker.lastSeen ? ["last seen", lastSeen(worker)] : null,
       ["bond", ui.amount(worker.bond)],
       ["locked", ui.amount(worker.locked)],
       ["completed", ui.number(worker.completed)],
@@ -103,6 +106,8 @@ function rolesPanel(account) {
               ["stake", ui.amount(validator.stake)],
               ["session key", ui.hash(validator.sessionKey, { copy: "session key" })],
               ["active", validator.active ? "yes" : "no"],
+              validator.absent ? ["absent", "skipped in elections"] : null,
+              validator.lastSeen ? ["last seen", lastSeen(validator)] : null,
               ...(validator.earnings ? earningsFacts(validator.earnings) : []),
             ]),
           )

@@ -14,6 +14,7 @@ import { costMetrics, costPanel, slashPanel } from "../components/cost.js";
 import { addScores, scorePanel } from "../components/score.js";
 import { lifecycleTrack } from "../components/task_lifecycle.js";
 import { declinesPanel, loadOtherSolvers } from "../components/declines.js";
+import { onRecheck, silencePanel } from "../components/presence.js";
 import { lineagePanel } from "../components/lineage.js";
 import { timelineFrom } from "../components/timeline.js";
 import { mergeGraphPanel } from "../components/merge_graph.js";
@@ -72,6 +73,7 @@ async function load(context, id) {
 
 function watch(context, id) {
   context.subscribe("tasks_subscribeTimeline", [id], () => context.reload());
+  onRecheck(context, () => context.data && !isOver(context.data.task) && context.reload());
   context.onBlock((summary) => {
     if (context.chainHead.rpc.state !== "live" && !(context.data && isOver(context.data.task)) && summary === null)
       context.reload();
@@ -316,6 +318,7 @@ function view({ task, points, entries, data, demands, reports, origins, otherSol
       h(
         "div",
         {},
+        silencePanel(task),
         declinesPanel(task, otherSolvers),
         resultPanel(task, points, origins, context),
         isWaiting(task) ? dataPanel(data) : null,

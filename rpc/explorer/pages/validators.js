@@ -4,6 +4,7 @@ import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import * as ui from "../components/common.js";
 import { notFound } from "../components/tables.js";
+import { validatorPresenceColumns } from "../components/presence.js";
 import { finalityLag } from "../lib/chain_head.js";
 import { nextUpgrade, readyColumn, activeRuntime, upgradePanel } from "../components/runtime_versions.js";
 
@@ -45,13 +46,24 @@ function votesOf(finality, lag) {
   return { round: completed ?? rounds[0], column: column((key) => participation(key, rounds)) };
 }
 
-const columns = (votes, upgrade) => [
+const nameCell = ({ account, absent }) => [
+  ui.account(account, { copy: true }),
+  absent ? [" ", ui.badge("absent", "bad")] : null,
+];
+
+const absenceNote = (rows) =>
+  rows.some((row) => row.absent)
+    ? h(
+        "p",
+        { class: "dim" },
+        "Elections skip an absent validator. It is not slashed, and stands again by itself once its node has synced.",
+      )
+    : null;
+
+const columns = (validators, votes, upgrade) => [
   {
     head: "Validator",
-    cell: (validator) =>
-      validator.account
-        ? ui.account(validator.account, { copy: true })
-        : h("span", { class: "dim" }, "development author"),
+    cell: (validator) => (validator.account ? nameCell(validator) : h("span", { class: "dim" }, "development author")),
   },
   { head: "Session key", hide: true, cell: (validator) => ui.hash(validator.sessionKey, { copy: "session key" }) },
   ...(upgrade ? [readyColumn(upgrade)] : []),
@@ -74,6 +86,7 @@ const columns = (votes, upgrade) => [
         h("span", { class: "num" }, format.percent(validator.share, BILLION)),
       ),
   },
+  ...validatorPresenceColumns(validators),
   ...(votes ? [votes.column] : []),
 ];
 
@@ -94,19 +107,21 @@ function roundPanel(round, setId) {
   );
 }
 
-const candidateColumns = [
-  { head: "Candidate", cell: (candidate) => ui.account(candidate.account, { copy: true }) },
+const candidateColumns = (candidates) => [
+  { head: "Candidate", cell: nameCell },
   { head: "Stake", num: true, cell: (candidate) => ui.amount(candidate.stake) },
+  ...validatorPresenceColumns(candidates),
 ];
 
 const waitingPanel = (candidates) =>
   ui.section(
     "Waiting",
     "the largest stakes are elected for each era",
-    ui.table("Waiting candidates", candidateColumns, candidates, {
+    ui.table("Waiting candidates", candidateColumns(candidates), candidates, {
       key: (candidate) => candidate.account,
       empty: "No candidate is waiting.",
     }),
+    absenceNote(candidates),
   );
 
 async function load(context) {
@@ -151,10 +166,11 @@ function view({ rules, ...data }, context) {
     ui.section(
       "Validators",
       null,
-      ui.table("Validators", columns(votes, upgrade), data.validators, {
+      ui.table("Validators", columns(data.validators, votes, upgrade), data.validators, {
         key: (validator) => validator.sessionKey,
         empty: "No validators.",
       }),
+      absenceNote(data.validators),
     ),
     data.hasOneAuthor ? null : waitingPanel(data.waiting),
     upgrade && upgradePanel(upgrade),

@@ -7,17 +7,20 @@ import { filters, notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
 import { nameOf } from "../lib/known_accounts.js";
 import { placementColumns } from "../components/placement.js";
+import { lastSeenColumns, presenceBadge } from "../components/presence.js";
 import { workerFacts } from "./account.js";
 import { isLoopback } from "../lib/signer.js";
 import { ROLE } from "../lib/labels.js";
 import * as coverage from "../components/coverage.js";
 
-const columns = [
+const columns = (workers) => [
   {
     head: "Worker",
     cell: (worker) => h("a", { href: ui.href("worker", worker.account) }, ui.account(worker.account, { link: false })),
   },
   { head: "Role", cell: (worker) => ui.role(worker.role) },
+  { head: "Status", cell: presenceBadge },
+  ...lastSeenColumns(workers),
   { head: "Price", num: true, cell: (worker) => ui.number(worker.price) },
   { head: "Bond", num: true, cell: (worker) => ui.amount(worker.bond) },
   { head: "Locked", num: true, hide: true, cell: (worker) => ui.amount(worker.locked) },
@@ -32,7 +35,7 @@ const columns = [
             worker.jobs.length,
             h("span", { class: "dim" }, ` / ${format.grouped(worker.capacity)}`),
           )
-        : h("span", { class: "dim" }, "paused"),
+        : h("span", { class: "dim" }, "–"),
   },
   { head: "Completed", num: true, hide: true, cell: (worker) => ui.number(worker.completed) },
   {
@@ -67,7 +70,7 @@ export const workersPage = {
     ui.section(
       "By bond",
       "prices in nano-SOLV per gas (1 gas is 1000 scalar operations)",
-      ui.table("Workers", columns, feed.items, {
+      ui.table("Workers", columns(feed.items), feed.items, {
         key,
         empty: coverage.emptyText("No workers are registered. Run `solvent worker solver` to register one."),
       }),
