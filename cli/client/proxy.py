@@ -189,7 +189,7 @@ def remove(key: bytes, options: TxOptions) -> None:
     outcome = options.send("proxy", proxy.RemoveProxy(key), f"the removal of the proxy {to_ss58(key)}")
     if outcome is not None and is_worker:
         jobs = sum(len(record.jobs) for record in records if record is not None)
-        advice = f" Running jobs: {jobs}. Start the worker with another key before their deadlines." if jobs else ""
+        advice = f" Running jobs: {jobs}. Start the worker with another key now, or it can be fined." if jobs else ""
         say(f"The account takes no new jobs.{advice}")
         warn(
             "another key cannot finish audits that this one accepted, or reveal its challenges and bets. If any are "

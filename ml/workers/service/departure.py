@@ -1,6 +1,6 @@
 """Remembering that a worker's owner has taken it out of the market.
 
-On chain, a worker that has left looks like one that was stopped, and starting either renews its ask. Docker restarts
+On chain, a worker that has left looks like one that was stopped, and starting either resumes its ask. Docker restarts
 even a process that exits with 0, if it is to survive a reboot. So the difference is kept in the worker's folder.
 """
 
