@@ -301,17 +301,18 @@ class PalletMarket(Market):
     def advance(self, limit: int = NEVER) -> list[Sent]:
         """Skip the blocks in which nothing would happen, and make the next one, at height ``limit`` at most."""
         self._wake_readers()
-        if not self._queued and not any(player.is_busy for player in self._present()):
-            next_block = min([limit, *(player.due for player in self._present())])
-            next_height = min((player.timer.height for player in self._present()), default=NEVER)
+        present = self._present()
+        if not self._queued and not any(player.is_busy for player in present):
+            next_block = min([limit, *(player.due for player in present)])
+            next_height = min((player.timer.height for player in present), default=NEVER)
             max_blocks = min(next_block - self.number - 1, next_height - self.clock)
-            if any(player.retries for player in self._present()):
+            if any(player.retries for player in present):
                 market = self.rules.workers.parameters(self.state)
                 halfway = min((self.chain.next_deadline() - self.clock) // 2, MAX_SKIP)
                 max_blocks = min(
                     max_blocks, max(min(market.acceptance_blocks, market.reveal_blocks) // MIN_TURNS, halfway)
                 )
-            if any(player.retries and isinstance(player.worker, Validator) for player in self._present()):
+            if any(player.retries and isinstance(player.worker, Validator) for player in present):
                 max_blocks = min(max_blocks, REPORT_BLOCKS // 2)
             self.chain.jump(max_blocks)
         return self.step()
@@ -331,7 +332,7 @@ class PalletMarket(Market):
         clock = self.clock
         changed = self.chain.changed - CLOCKS
         self.chain.changed.clear()
-        for player in self.players.values():
+        for player in self._present():  # the others get a turn when they return
             read = player.connection.recorder.read
             player.is_busy = player.is_busy or player.timer.height <= clock or not changed.isdisjoint(read)
             player.retries = player.retries or not CLOCKS.isdisjoint(read)

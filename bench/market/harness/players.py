@@ -38,6 +38,7 @@ from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.resources.limits import BLOBS
 from solvent.ml.workers.service.jobs import Work
+from solvent.ml.workers.service.renewal import RENEWAL_JOB
 from solvent.ml.workers.service.session import HasLeft, Session, Worker
 from solvent.ml.workers.service.wakeups import WakeTimer
 from solvent.ml.workers.solving.training import initial_state
@@ -286,7 +287,7 @@ class Player(InlineJobs):
         """Run a job. As with the threads of a real worker, an error ends only that job, and the turn continues."""
         if task[:TASK_ID_BYTES] in self.conduct.ignores:
             return False
-        if self.slow_jobs:
+        if self.slow_jobs and task != RENEWAL_JOB:  # it never pauses, so it needs no thread
             self.slow_jobs.start(task, partial(self._attempt, task, work), heavy)
         else:
             self._attempt(task, work)

@@ -94,7 +94,7 @@ class SlowJobs(Compute):
     @property
     def due(self) -> int:
         """The next block in which a job continues."""
-        return min((job.due for job in self._paused.values()), default=NEVER)
+        return min(job.due for job in self._paused.values()) if self._paused else NEVER
 
     def start(self, name: bytes, work: Callable[[], object], is_heavy: bool) -> None:
         """Start a job in the open block, unless one of that name runs, or no slot is free."""
@@ -103,6 +103,8 @@ class SlowJobs(Compute):
 
     def resume_due(self) -> bool:
         """Continue the jobs that are due in the open block, and return whether one has ended."""
+        if not self._paused:
+            return False
         due = {name: job for name, job in self._paused.items() if job.due <= self._chain.number + 1}
         for name, job in due.items():
             del self._paused[name]
