@@ -102,7 +102,7 @@ def test_every_task_of_a_month_settles_while_most_of_200_workers_come_and_go() -
     solvers = [f"//Solver{number}" for number in range(100)]
     verifiers = [f"//Verifier{number}" for number in range(100)]
     steady = (solvers + verifiers)[::STEADY_ONE_IN]
-    with open_market(solvers, verifiers) as market:
+    with open_market(solvers, verifiers, gas_per_block=1) as market:  # the deadlines of large audits
         churn = Churn(market)
         schedule: Schedule = [(block, churn.submit) for block in range(0, end, HOUR)]
         schedule += [(block, churn.end_day) for block in range(DAY, end, DAY)]

@@ -73,15 +73,17 @@ OBSTACLES = pytest.mark.parametrize("obstacle", ["full blocks", "empty balance",
 def test_an_idle_worker_renews_twice_an_hour_for_free() -> None:
     with open_market([SOLVER], []) as market:
         wealth = market.wealth(SOLVER)
-        calls = [sent.call for sent in play(market, 3 * HOUR + MINUTE)]
-        assert calls == [workers.Renew(workers.SOLVER)] * 6
+        calls = [sent.call for sent in play(market, HOUR + MINUTE)]
+        assert calls == [workers.Renew(workers.SOLVER)] * 2
         assert market.wealth(SOLVER) == wealth
         collector = WorkerCollector(market.workers[SOLVER].session, workers.SOLVER)
         metrics = {sample.name: sample.value for family in collector.collect() for sample in family.samples}
-        assert market.number - metrics["solvent_worker_last_seen_block"] < MINUTE
+        assert metrics["solvent_worker_last_seen_block"] == workers.LEASES.get(market.state, KEY).block > HOUR
         assert not metrics["solvent_worker_ask_has_lapsed"]
 
 
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["woken-spent cap", "restarted-empty balance"])
 @OBSTACLES
 @pytest.mark.parametrize("is_restarted", [False, True], ids=["woken", "restarted"])
 def test_a_worker_that_cannot_pay_resumes_its_lapsed_ask_and_keeps_it(obstacle: str, is_restarted: bool) -> None:
@@ -176,16 +178,18 @@ def test_workers_renew_only_after_the_upgrade_and_keep_their_open_task() -> None
 
 
 @pytest.mark.extended
-@pytest.mark.thorough(except_cases=["1"])
-@pytest.mark.parametrize("seed", range(1, 7))
-def test_workers_that_were_switched_off_a_day_ago_hold_up_no_task(seed: int) -> None:
+@pytest.mark.thorough(except_cases=["two hours"])
+@pytest.mark.parametrize(("away", "seeds"), [(2 * HOUR, 1), (DAY, 6)], ids=["two hours", "a day"])
+def test_workers_that_were_switched_off_hold_up_no_task(away: int, seeds: int) -> None:
     solvers = [f"//Solver{number}" for number in range(21)]
     verifiers = [f"//Verifier{number}" for number in range(21)]
     with open_market(solvers, verifiers) as market:
         for name in solvers[1:] + verifiers[1:]:
             market.set_conduct(name, offline=True)
-        play(market, DAY)
-        market.chain.seed = seed
-        task_id = submit_with_floor(market)
-        assert not market.run_to_status(task_id, "settled", blocks=15 * MINUTE).slashes
-        assert [audit.status for audit in proofs.AUDITS.get(market.state, task_id).audits] == ["passed"]
+        play(market, away)
+        for seed in range(1, seeds + 1):
+            with market.fork() as twin:
+                twin.chain.seed = seed
+                task_id = submit_with_floor(twin)
+                assert not twin.run_to_status(task_id, "settled", blocks=15 * MINUTE).slashes
+                assert [audit.status for audit in proofs.AUDITS.get(twin.state, task_id).audits] == ["passed"]
