@@ -106,9 +106,9 @@ def test_a_fault_of_version_5_shows_there_and_not_on_the_draft(name: str) -> Non
 @pytest.mark.extended
 @pytest.mark.thorough
 def test_an_upgrade_shortens_the_deadline_that_sham_disputes_have_bought() -> None:
-    """The upgrade comes as soon as the judge has seen that deadline."""
+    """The upgrade to version 6 comes as soon as the judge has seen that deadline."""
     _, strategy = FAULTS_OF_VERSION_5["sham disputes buy time elsewhere"]
-    game = build_game(strategy._replace(setting=strategy.setting._replace(upgrade_after=10_000)))
+    game = Game(Rules.of(6), strategy._replace(setting=strategy.setting._replace(upgrade_after=10_000)))
     assert not list_faults(game)
     assert game.judge.checks.counts["disputes open at an upgrade"] > 0
 
