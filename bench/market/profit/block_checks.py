@@ -16,6 +16,7 @@ from solvent.bench.market.profit.calls import Generator, calls_of, generate_reac
 from solvent.bench.market.profit.coalition import NOISE
 from solvent.bench.market.profit.deadline_bounds import DeadlineBounds
 from solvent.bench.market.profit.findings import DEFECT, REFUSED, UNDECIDABLE, Fault
+from solvent.bench.market.profit.presence_checks import PresenceChecks
 from solvent.bench.market.profit.world import World
 from solvent.runtime.codec import replace
 from solvent.runtime.dispute.game import turn
@@ -54,6 +55,7 @@ class BlockChecks:
         members = list(world.accounts)
         self._generator = Generator(Random(f"forks {self.market.chain.seed}"), members, members)
         self._bounds = DeadlineBounds(world.market)
+        self._presence = PresenceChecks(world, self.counts)
         self._inputs: dict[object, set[bytes]] = {}
         """An invariant's check -> the storage keys and prefixes that it has read."""
         self._changed: set[bytes] = set()
@@ -67,6 +69,7 @@ class BlockChecks:
         chain = self.market.chain
         self._changed |= chain.changed
         faults = self._list_refusals()
+        faults += self._presence.list_faults(events, sent)
         if self.world.setting.accidents:  # such a game is about the workers, and the rest would double its cost
             return faults
         if not events and not sent:  # time has passed, and nothing else: the next check covers this block

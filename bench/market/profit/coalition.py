@@ -17,6 +17,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Act, MemoryChain, Sent
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskTerms
+from solvent.bench.market.profit.absences import list_renewals
 from solvent.bench.market.profit.calls import Generator, Sender, calls_of, sender_for
 from solvent.bench.market.profit.draws import DRAWS, drawn_by
 from solvent.bench.market.profit.mixed_play import MixedPlay
@@ -96,7 +97,7 @@ class Coalition:
         self.defects: set[str] = set()
         """Calls that hit a runtime bug when they were tried."""
         self.idle_tasks: list[bytes] = []
-        self.looks_ahead = any(tactic.early or tactic.kind in ("steer", "delay") for tactic in self.tactics)
+        self.looks_ahead = any(map(_looks_ahead, self.tactics))
         self.effort = 0
         """What it has executed in copies of the chain, in blocks."""
         self._fired = Counter[Tactic]()
@@ -160,7 +161,7 @@ class Coalition:
                 calls += self._steer(coming)
             elif tactic.kind == "repeat":
                 calls += self._repeat_after(tactic, occasions)
-            elif tactic.kind in ("burst", "flood"):
+            elif tactic.kind in ("burst", "flood", "renew"):
                 calls += self._fire_after(tactic, occasions)
         return calls
 
@@ -227,8 +228,8 @@ class Coalition:
             return list(filter(succeeds, kinds))
 
     def _fire_after(self, tactic: Tactic, events: Sequence[Record]) -> list[Act]:
-        """Return the calls of a burst or flood, if one of the events triggers it and it is not used up."""
-        max_firings = FIRINGS if tactic.kind == "burst" else 1
+        """Return the calls of a burst, flood or renewal, if one of the events triggers it and it is not used up."""
+        max_firings = 1 if tactic.kind == "flood" else FIRINGS
         if self._fired[tactic] >= max_firings:
             return []
         triggers = []
@@ -244,6 +245,8 @@ class Coalition:
     def _fire(self, tactic: Tactic, event: Record) -> list[Act]:
         if tactic.kind == "flood":
             return self._flood(tactic)
+        if tactic.kind == "renew":
+            return list(list_renewals(self.world, tactic.how))
         known = calls_of(self.world.rules)
         members = self.world.members
         senders = self.rng.sample(members, min(tactic.size, len(members)))
@@ -377,6 +380,10 @@ class Coalition:
 
     def _wins(self, events: Iterable[Record]) -> int:
         return sum(winner in self.world.accounts for winner in _winners(events))
+
+
+def _looks_ahead(tactic: Tactic) -> bool:
+    return tactic.kind in ("steer", "delay") or (tactic.early and tactic.kind != "vanish")
 
 
 def _seated(event: Any) -> tuple[bytes, ...]:

@@ -18,7 +18,8 @@
 Invariants, deadlines and the last two tests are checked after every block with a call or an event. Gains and odds are
 not tested in games without a plan (`mixed_play`), where the coalition's stake is arbitrary, or with `accidents`. The
 oldest runtimes get neither those games nor the checks after every block. Games with accidents check the
-invariants only at their end, and neither deadlines nor forks.
+invariants only at their end, and neither deadlines nor forks. `presence_checks` has the tests of lapses, renewals and
+replacements, which every game gets from runtime version 7 on.
 """
 
 from __future__ import annotations
@@ -47,6 +48,11 @@ REFUSED = "an honest party's call fails"
 LATE = "a deadline exceeds its bound"
 UNDECIDABLE = "a dispute cannot be decided"
 LEAK = "a private task becomes public"
+OUSTED = "an online worker counts as absent"
+HASTY = "an absent worker is removed too soon"
+FREE_CALLS = "free calls exceed their bound"
+STEPS_IN = "a worker can step into a draw"
+OVERSTATED = "a pool's record counts absent verifiers"
 
 RICHER = "a coalition earns by it"
 DRAWN = "a coalition is drawn too often"

@@ -12,6 +12,7 @@ from typing import Any
 from solvent.bench.market.harness.chain import Act, Sent
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import Order
+from solvent.bench.market.profit.absences import Absences
 from solvent.bench.market.profit.accidents import Accidents
 from solvent.bench.market.profit.block_checks import CHECKED_SINCE
 from solvent.bench.market.profit.coalition import NOISE, Coalition, name_of
@@ -63,6 +64,7 @@ class Game:
         self.coalition = Coalition(self.world, strategy)
         self.judge = Judge(self.world, self.coalition)
         self._accidents = Accidents(self.world, strategy, self.judge.checks.counts, log)
+        self._absences = Absences(self.world, strategy, log)
         self._forger = Forger(self.world, strategy, self.judge.checks.counts)
         self._reusable: dict[bytes, Order] = {}
         """The coalition's tasks that it cancels once a proof is refuted, to submit them again."""
@@ -111,6 +113,7 @@ class Game:
         self._prepare_members()
         for name in self.world.offline:
             self.market.set_conduct(name, offline=True)
+        self._run(lambda: False, self.setting.idle_blocks)
         for who, kinds in ((SUBMITTER, self.setting.tasks), (LEADER, self.setting.own_tasks)):
             for kind in kinds:
                 self._submit(who, kind)
@@ -241,7 +244,7 @@ class Game:
             return
         if self.coalition.looks_ahead:  # it acts in the block before the one whose hooks handle the deadline
             limit = min(limit, market.number + max(market.chain.next_deadline() - market.clock - 1, 1))
-        self._observe(market.advance(min(limit, self._accidents.next_block)))
+        self._observe(market.advance(min(limit, self._accidents.next_block, self._absences.next_block)))
 
     def _observe(self, sent: Sequence[Sent]) -> None:
         events = [event for event in self.market.events() if type(event).__name__ not in NOISE]
@@ -265,6 +268,7 @@ class Game:
         if self.setting.accidents:
             self._forger.observe(events, sent)
             self._accidents.observe(events)
+        self._absences.observe(events)
         self._upgrade_if_due()
 
     def _upgrade_if_due(self) -> None:

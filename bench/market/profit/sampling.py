@@ -21,6 +21,7 @@ from solvent.bench.market.profit.strategies import (
     DEFAULT_BOND,
     KINDS,
     LARGE_BOND,
+    RENEWALS,
     ROLES,
     ROTATIONS,
     Duty,
@@ -35,6 +36,8 @@ UNDER_A_FIFTH = 19
 """The largest percentage of verifier stake against which an estimate's promises hold."""
 MINORITY = 30
 """The largest percentage of a role's stake that the coalition has."""
+MOST = 70
+"""Its percentage in some games with absences, so that it can leave less verifier stake than a task requires."""
 DIMENSIONS: dict[str, tuple[Any, ...]] = {
     "preset": ("mainnet", "mainnet", "mainnet", "canary", "testnet", "testnet", "testnet", "dev"),
     "verifiers": (1, 1, 1, 2, 3),
@@ -82,6 +85,30 @@ ACCIDENT_CHEATS = {
     "needless demands": 2,
 }
 """The cheats that give honest workers more to do, and how often such a game has each."""
+ABSENCE_DIMENSIONS: dict[str, tuple[Any, ...]] = {
+    "preset": ("mainnet", "testnet", "testnet", "testnet"),
+    "verifiers": (1, 2, 3, 3),
+    "accounts": (2, 2, 5),
+    "percent": (UNDER_A_FIFTH, MINORITY, MINORITY, MOST),
+    "outage": (False, False, False, True),
+    "full_audit": (False, False, False, True),
+    "declares": (None, None, None, None, None, 6),
+    "balance": (2_000, 0.1),
+    "proxies": (False, False, True),
+    "most_solvers": (False, True, True),
+    "matmul_blocks": (40, 40, 100),
+    "idle_blocks": (0, 0, 1_785, 2_000),
+    "upgrade_after": (0, 0, 0, 0, 0, 20),
+}
+"""What games with absences draw. After 1,785 idle blocks, asks lapse around the first draw."""
+ABSENCE_CHEATS = ("no training", "one false segment", "states only on demand", "no replay", "passes false proofs")
+DEPARTURES = {
+    "solver": ("Registered", "Assigned", "Accepted", "Accepted", "Accepted"),
+    "verifier": ("Registered", "Submitted", "VerifierDrawn", "AuditOpened", "AuditOpened", "AuditOpened"),
+}
+"""The events after which the members in a role vanish."""
+ABSENT_BLOCKS = (250, 700, 2_000, 2_000, 4_000)
+"""From too few for any rule to over two leases."""
 STAGES = ("Submitted", "Assigned", "Accepted", "ProofRegistered", "AuditAccepted", "WindowOpened")
 """The events after which a task's fields are copied, or its keys rotated."""
 FEES = {DEFAULT_BOND: (3, 10, 30, 60, 100, 150, 300), LARGE_BOND: (1_000,)}
@@ -321,6 +348,37 @@ def draw_accidents(seed: int) -> Strategy:
         tactics.append(Tactic("rotate", how=rng.choice(ROTATIONS), trigger=rng.choice(STAGES[1:])))
     trigger = rng.choice(("DisputeOpened", "DisputeOpened", "VerifierDrawn", "WindowOpened"))
     tactics.append(Tactic("burst", ("disputes.demand_state",), trigger=trigger, size=2))
+    return Strategy(seed, setting, tuple(tactics))
+
+
+def draw_absences(seed: int) -> Strategy:
+    """Draw the game of that seed in which members vanish, return and renew, mostly amid full blocks."""
+    rng = Random(f"game with absences {seed}")
+    setting = Setting(**{name: rng.choice(values) for name, values in ABSENCE_DIMENSIONS.items()})
+    setting = setting._replace(absences=True, roles=tuple(DEPARTURES), segments=3, honest_verifiers=4)
+    kinds = (rng.choice(("exact", "exact", "exact", "private")),)
+    setting = setting._replace(tasks=kinds, undercuts=True)
+    if rng.random() < 0.2:  # honest workers can take the coalition's task
+        setting = setting._replace(tasks=(), own_tasks=kinds, undercuts=False)
+
+    tactics = []
+    for role in rng.sample(setting.roles, rng.choice((1, 2))):
+        trigger = rng.choice(DEPARTURES[role])
+        is_early = rng.random() < 0.6
+        tactics.append(Tactic("vanish", how=role, trigger=trigger, early=is_early, size=rng.choice(ABSENT_BLOCKS)))
+    if rng.random() < 0.7:
+        trigger = rng.choice(("AskChanged", "Assigned", "VerifierDrawn", "TrainingMissed"))
+        tactics.append(Tactic("renew", how=rng.choice(RENEWALS), trigger=trigger, early=rng.random() < 0.6))
+    if rng.random() < 0.7:
+        tactics.append(Tactic("fill", trigger=rng.choice(STAGES), size=rng.choice(ABSENT_BLOCKS)))
+    if setting.percent <= MINORITY:  # nothing is promised against a majority that cheats
+        tactics += [Tactic("cheat", how=cheat) for cheat in ABSENCE_CHEATS if rng.random() < 0.15]
+        if rng.random() < 0.2:
+            tactics.append(Tactic("steer"))
+    elif rng.random() < 0.5:  # most verifiers lapse during the training, which chance alone seldom brings about
+        setting = setting._replace(matmul_blocks=max(ABSENCE_DIMENSIONS["matmul_blocks"]))
+        exodus = Tactic("vanish", how="verifier", trigger="Submitted", early=True, size=2 * max(ABSENT_BLOCKS))
+        tactics = [exodus, *(tactic for tactic in tactics if tactic.trigger != "AskChanged")]
     return Strategy(seed, setting, tuple(tactics))
 
 

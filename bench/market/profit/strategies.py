@@ -17,7 +17,9 @@ MIXED = ("mix", "bluff", "sham")
 """The tactics of `mixed_play`."""
 MISHAPS = ("accident", "copy", "rotate", "reuse")
 """The tactics that need a setting with ``accidents``."""
-TACTIC_KINDS = ("cheat", "omit", "delay", "alter", "burst", "repeat", "flood", "steer", *MIXED, *MISHAPS)
+PRESENCE = ("vanish", "renew", "fill")
+"""The tactics of `absences`."""
+TACTIC_KINDS = ("cheat", "omit", "delay", "alter", "burst", "repeat", "flood", "steer", *MIXED, *MISHAPS, *PRESENCE)
 SKIPPING = ("no replay", "half of the replays", "half of the replays, leaves if sampled")
 """How verifiers save replays."""
 HIDDEN_SEGMENT = "one false segment, its start withheld"
@@ -44,6 +46,8 @@ ACCIDENTS = ("restart", TIGHT_RESTART, LOST_FOLDER, LOST_MACHINE)
 """What happens to honest workers. A tight restart leaves room for one task. A lost machine had the node, too."""
 ROTATIONS = ("a valid key", "an untagged key", "damaged boxes", "a wrong public key", "no boxes for its workers")
 """What the coalition rotates a private task's keys to."""
+RENEWALS = ("alone", "and resume", "after a pause", "after a downgrade")
+"""How members renew their asks."""
 
 
 class Copy(NamedTuple):
@@ -134,7 +138,13 @@ class Setting(NamedTuple):
     """Whether the network is made for `MISHAPS`: few workers share all tasks, deadlines are ten times shorter, and the
     honest submitter's private tasks have secret samples."""
     matmul_blocks: int = 0
-    """With ``accidents``, the blocks that a matmul takes an honest worker. The chain allows about twice as many."""
+    """With ``accidents`` or ``absences``, the blocks that a matmul takes an honest worker. The chain allows about twice
+    as many."""
+
+    absences: bool = False
+    """Whether the network is made for `PRESENCE`: members compute as slowly as honest workers."""
+    idle_blocks: int = 0
+    """The blocks before the first task, in which asks can lapse."""
 
 
 class Tactic(NamedTuple):
@@ -157,9 +167,13 @@ class Tactic(NamedTuple):
     - ``copy``: after ``trigger``, the coalition submits fields of an honest private task as its own (`COPIES`).
     - ``rotate``: after ``trigger``, it rotates the keys of a private task of its own (`ROTATIONS`).
     - ``reuse``: its solvers err once. It cancels a refuted task, and submits it again when its id is pruned.
+    - ``vanish``: after ``trigger``, the members in the role ``how`` are off for ``size`` blocks. They leave at once if
+      it is ``early``, and otherwise each within the time of a training.
+    - ``renew``: members renew their asks, whether that is due or not (`RENEWALS`).
+    - ``fill``: after ``trigger``, no worker's ordinary call gets into the next ``size`` blocks.
 
-    Bursts, repeats and floods follow the event ``trigger``, or come in the last block before it if they are ``early``.
-    An empty trigger is any event.
+    Bursts, repeats, floods and renewals follow the event ``trigger``, or come in the last block before it if they are
+    ``early``. For them, an empty trigger is any event.
     """
 
     kind: str
@@ -186,6 +200,9 @@ class Tactic(NamedTuple):
             "copy": f"copy {self.how} {when}",
             "rotate": f"rotate to {self.how} {when}",
             "reuse": "reuse a pruned task id",
+            "vanish": f"{self.how}s vanish for {self.size:,} blocks after {self.trigger}",
+            "renew": f"renew {self.how} {when}",
+            "fill": f"fill {self.size:,} blocks after {self.trigger}",
         }
         return descriptions.get(self.kind, f"{self.kind} {calls} {self.how}")
 
@@ -233,7 +250,14 @@ def parse_strategy(text: str) -> Strategy:
         _require_known(setting.roles, ROLES)
         _require_known((tactic.kind for tactic in tactics), TACTIC_KINDS)
         _require_known((tactic.how for tactic in tactics if tactic.kind == "cheat"), list(chain(*CHEATS.values())))
-        for kind, known in (("accident", ACCIDENTS), ("copy", tuple(COPIES)), ("rotate", ROTATIONS)):
+        choices = {
+            "accident": ACCIDENTS,
+            "copy": tuple(COPIES),
+            "rotate": ROTATIONS,
+            "vanish": ROLES,
+            "renew": RENEWALS,
+        }
+        for kind, known in choices.items():
             _require_known((tactic.how for tactic in tactics if tactic.kind == kind), known)
         if not setting.accidents and any(tactic.kind in MISHAPS for tactic in tactics):
             raise ValueError(f"the tactics {', '.join(MISHAPS)} need a setting with accidents")

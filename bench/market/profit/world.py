@@ -79,6 +79,8 @@ BLUFF_TIMES = TIMES | {"market": {"verifier_search_blocks": 40}}
 """Those who bluff are often replaced, and every search for a verifier takes many executed blocks."""
 ACCIDENTS_SINCE = 6
 """The first runtime version on which games have accidents."""
+PRESENCE_SINCE = 7
+"""The first runtime version in which asks lapse, and silent workers are replaced."""
 ACCIDENT_SPEEDUP = 10
 """How many times shorter the waits are in a game with accidents."""
 FEW_WORKERS = {"solver": 2, "holder": 3}
@@ -161,11 +163,13 @@ class World:
         if setting.accidents:
             faster = ACCIDENT_SPEEDUP
             times = self._slow_down(BLUFF_TIMES)
+        elif setting.absences:
+            times = self._slow_down(times)
         self.market = PalletMarket(rules, setting.preset, balances, seed, faster, times)
         if self.voters and setting.election:  # the first votes come after the scaled waits, too
             governance = rules.governance.parameters(self.market.state)
             self._schedule_first_votes(governance.term_blocks, governance.launch_blocks)
-        elif self.voters and setting.accidents:  # or empty votes would take most of the executed blocks
+        elif self.voters and (setting.accidents or setting.absences):  # or empty votes would take most executed blocks
             self._schedule_first_votes(NEVER, NEVER)
         if setting.proxies and rules.version >= proxy.SINCE:
             self.market.use_proxy(*self.honest["solver"], *self.honest["verifier"], cap=setting.bond * TOKEN + TOKEN)
@@ -251,7 +255,7 @@ class World:
             self.market.enrol(name, role, build, strategy=HONEST)
             if is_member:
                 self.market.set_conduct(name, declares=self.setting.declares)
-            elif self.step_blocks:
+            if self.step_blocks and (not is_member or self.setting.absences):
                 self.market.set_conduct(name, matmul_blocks=self.setting.matmul_blocks)
 
     def _build_worker(self, kind: type[Solver | Verifier], offer: Offer, session: Session, **options: Any) -> Worker:
