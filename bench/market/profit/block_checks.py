@@ -16,7 +16,7 @@ from solvent.bench.market.profit.calls import Generator, calls_of, generate_reac
 from solvent.bench.market.profit.coalition import NOISE
 from solvent.bench.market.profit.deadline_bounds import DeadlineBounds
 from solvent.bench.market.profit.findings import DEFECT, REFUSED, UNDECIDABLE, Fault
-from solvent.bench.market.profit.presence_checks import PresenceChecks
+from solvent.bench.market.profit.presence_checks import PresenceChecks, is_free_renewal
 from solvent.bench.market.profit.world import World
 from solvent.runtime.codec import replace
 from solvent.runtime.dispute.game import turn
@@ -72,7 +72,7 @@ class BlockChecks:
         faults += self._presence.list_faults(events, sent)
         if self.world.setting.accidents:  # such a game is about the workers, and the rest would double its cost
             return faults
-        if not events and not sent:  # time has passed, and nothing else: the next check covers this block
+        if not events and all(map(is_free_renewal, sent)):  # only time has passed: the next check covers this block
             return faults
         faults += self._list_broken_invariants()
         self._changed.clear()

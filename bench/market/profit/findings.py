@@ -15,11 +15,12 @@
 - A dispute cannot be decided if, on a fork, the timeout of either party fails or gives no verdict.
 - A private task becomes public if others learn its samples or weights, in a game with accidents (`leaks`).
 
-Invariants, deadlines and the last two tests are checked after every block with a call or an event. Gains and odds are
-not tested in games without a plan (`mixed_play`), where the coalition's stake is arbitrary, or with `accidents`. The
-oldest runtimes get neither those games nor the checks after every block. Games with accidents check the
-invariants only at their end, and neither deadlines nor forks. `presence_checks` has the tests of lapses, renewals and
-replacements, which every game gets from runtime version 7 on.
+Invariants, deadlines and the last two tests are checked after every block with a call or an event, other than free
+renewals. Gains and odds are not tested in games without a plan (`mixed_play`), where the coalition's stake is
+arbitrary, or with `accidents`. The oldest runtimes get neither those games nor the checks after every block. Games with
+accidents check the invariants only at their end, and neither deadlines nor forks.
+
+`presence_checks` has the tests of lapses, renewals and replacements, which every game gets from runtime version 7 on.
 """
 
 from __future__ import annotations

@@ -20,6 +20,7 @@ from solvent.bench.market.profit.findings import CRASH, DEFECT, ENDLESS, Fault, 
 from solvent.bench.market.profit.forgeries import Forger
 from solvent.bench.market.profit.judge import Judge
 from solvent.bench.market.profit.model_demands import NEEDLESS, demand_models
+from solvent.bench.market.profit.presence_checks import is_free_renewal
 from solvent.bench.market.profit.strategies import Strategy, Trigger
 from solvent.bench.market.profit.world import LEADER, SUBMITTER, World
 from solvent.bench.report import Progress, silent
@@ -248,14 +249,16 @@ class Game:
 
     def _observe(self, sent: Sequence[Sent]) -> None:
         events = [event for event in self.market.events() if type(event).__name__ not in NOISE]
+        if sent and all(map(is_free_renewal, sent)):  # or they would use up the tactics that follow any event
+            events = [event for event in events if type(event).__name__ != "FeePaid"]
         self._events = events
-        self._sent = sent
+        self._sent = [extrinsic for extrinsic in sent if not is_free_renewal(extrinsic)]
         self.judge.observe(events, sent)
         self.coalition.observe(events, sent)
         kinds = {type(event).__name__ for event in events}
         if self._is_open and self.market.number > STAGGER + 1:
             self.triggers.update(Trigger(type(event).__name__, event.__struct_fields__) for event in events)
-        for extrinsic in sent:
+        for extrinsic in self._sent:
             if extrinsic.who in self.world.roles and extrinsic.who not in self.world.members:
                 self.workload[extrinsic.who, type(extrinsic.call).__name__] += 1
         self._blocks_and_calls += 1 + len(sent)

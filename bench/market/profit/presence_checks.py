@@ -240,6 +240,11 @@ class PresenceChecks:
         return who not in self.world.accounts and self.market.names[who] not in self.world.offline
 
 
+def is_free_renewal(sent: Sent) -> bool:
+    """Return whether a call is a routine renewal, which shows only that time has passed."""
+    return type(sent.call).__name__ == "Renew" and sent.ok and sent.fee == 0
+
+
 def _is_missed_acceptance(event: Any, who: bytes) -> bool:
     if type(event).__name__ == "AcceptanceMissed":
         return bool(event.solver == who)
