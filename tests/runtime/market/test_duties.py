@@ -22,8 +22,8 @@ from solvent.ml.submitter.accounting.budget import price_demand
 from solvent.ml.workers.admission.demand_costs import compute_prepaid_fees, compute_worst_cost
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.verifier import Verifier
-from solvent.runtime.block import IMMORTAL, Extrinsic, decode_extrinsic
-from solvent.runtime.codec import Record, encode, replace
+from solvent.runtime.block import IMMORTAL, Call, Extrinsic, decode_extrinsic
+from solvent.runtime.codec import Record, decode, encode, replace
 from solvent.runtime.dispute.moves import EXPECTED
 from solvent.runtime.errors import InvalidExtrinsic
 from solvent.runtime.pallets import (
@@ -368,6 +368,12 @@ def test_a_worker_whose_new_offer_is_kept_out_of_blocks_does_its_duties(error: E
 # --- no free block space
 
 
+def is_renewal(call: Call) -> bool:
+    if (call.pallet, call.name) == ("proxy", "proxy"):
+        call = decode(call.arguments, proxy.Proxied).call
+    return (call.pallet, call.name) == ("workers", "renew")
+
+
 def count_unpaid(market: Market, play: Callable[[], None]) -> int:
     """Return the ordinary fees of the calls in ``play``, less the fees paid and all else that reached the treasury."""
     unpaid = 0
@@ -377,7 +383,9 @@ def count_unpaid(market: Market, play: Callable[[], None]) -> int:
         nonlocal unpaid
         before = balances.free(ctx.state, treasury.ACCOUNT)
         receipt = apply_extrinsic(ctx, raw, verified)
-        if receipt.ok and isinstance(decode_extrinsic(raw), Extrinsic):
+        item = decode_extrinsic(raw)
+        # Time makes a renewal due, not an opponent, so nobody pays for it.
+        if receipt.ok and isinstance(item, Extrinsic) and not is_renewal(item.call):
             unpaid += compute_fee(ctx.state, len(raw), receipt.weight, 0) - receipt.fee
             unpaid -= balances.free(ctx.state, treasury.ACCOUNT) - before
         return receipt
