@@ -13,7 +13,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, nonces, offences, randomness, session, staking, system
 from solvent.runtime.pallets.session.members import commit_members
 from solvent.runtime.pallets.session.rotation import begin_block
-from solvent.runtime.pallets.staking.presence import note_next_turn, record_presence, seat_members
+from solvent.runtime.pallets.staking.presence import record_presence, seat_members
 from solvent.runtime.pallets.staking.rewards import AUTHORS, pay_rewards
 from solvent.runtime.pallets.staking.storage import Turn
 from solvent.runtime.parameters import MAINNET, TOKEN
@@ -176,7 +176,7 @@ def follow_missed_turn(ctx: Context) -> None:
     ctx.slot = (CURRENT_SESSION + 1) * LIMITS.epoch_slots - 1
     ctx.author = validator(1)
     record_presence(ctx)
-    note_next_turn(ctx)
+    randomness.draw_next_turn(ctx)
     assert staking.NEXT_TURN.get(ctx.state) is not None
 
 

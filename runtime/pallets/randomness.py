@@ -19,7 +19,7 @@ from typing import Any
 from solvent.runtime.block import Authority
 from solvent.runtime.codec import U63, Hash, Record, encode
 from solvent.runtime.pallet import Context, InvariantBroken, Pallet
-from solvent.runtime.pallets import session, system
+from solvent.runtime.pallets import session, staking, system
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.weights import CALLS
@@ -78,6 +78,13 @@ def gather(ctx: Context) -> None:
         ctx.deposit(RandomnessAnnounced(session=next_index, randomness=announced))
     GATHERED.put(state, hash_tagged(b"solvent:gather", encode((GATHERED.get(state), ctx.output))))
     ctx.consume(CALLS["randomness.gather"])
+
+
+@PALLET.on_finalize
+def draw_next_turn(ctx: Context) -> None:
+    """Give the next slot's randomness to the staking pallet, which counts each member's due blocks."""
+    if not system.has_one_author(ctx.state):
+        staking.note_next_turn(ctx, randomness_for(ctx.state, ctx.slot + 1))
 
 
 @PALLET.genesis

@@ -28,7 +28,9 @@ pays validators for their blocks.
 # fmt: off
 from solvent.runtime.pallets.staking.calls import Bond, BondMore, Chill, Unbond, Validate, Withdraw
 from solvent.runtime.pallets.staking.elections import hold_election
-from solvent.runtime.pallets.staking.presence import ReportPresence, is_absent, is_report_due, validator_of
+from solvent.runtime.pallets.staking.presence import (
+    ReportPresence, is_absent, is_report_due, note_next_turn, validator_of,
+)
 from solvent.runtime.pallets.staking.rewards import (
     EARNINGS, REWARD_REASON, Earnings, count_block, earnings_of, pending_rewards, reserve_reward, validators_part,
 )

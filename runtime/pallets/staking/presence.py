@@ -20,7 +20,7 @@ from collections.abc import Container
 from solvent.runtime import lottery
 from solvent.runtime.codec import AccountId, Record, replace
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import randomness, session, system
+from solvent.runtime.pallets import session, system
 from solvent.runtime.pallets.staking.storage import (
     ABSENT,
     CANDIDATES,
@@ -87,24 +87,6 @@ def record_presence(ctx: Context) -> None:
     _note_seen(ctx, ctx.author)
 
 
-@PALLET.on_finalize
-def note_next_turn(ctx: Context) -> None:
-    """Store whose block is due in the next slot.
-
-    Only the slot right after a block counts. That bounds the work, and a network that was off for a weekend has missed
-    one turn instead of a hundred thousand.
-    """
-    state = ctx.state
-    if system.has_one_author(state):
-        return
-    if ctx.number - system.FINALIZED.get(state) > LAG_LIMIT:
-        NEXT_TURN.delete(state)
-        return
-    slot = ctx.slot + 1
-    member = lottery.secondary_author(randomness.randomness_for(state, slot), slot, session.members_for(state, slot))
-    NEXT_TURN.put(state, Turn(slot=slot, account=member.account))
-
-
 @PALLET.on_upgrade(7)
 def seat_members(state: State) -> None:
     """Start the seats of new members, and prune the records of former ones that are no candidates."""
@@ -150,7 +132,22 @@ def _presence_of(state: State, account: bytes) -> Presence:
     return PRESENCE.get(state, account) or NEVER_SEEN
 
 
-# --- functions for elections and nodes
+# --- functions for elections, other pallets and nodes
+
+
+def note_next_turn(ctx: Context, randomness: bytes) -> None:
+    """Store whose block is due in the next slot, given that slot's epoch randomness.
+
+    Only the slot right after a block counts. That bounds the work, and a network that was off for a weekend has missed
+    one turn instead of a hundred thousand.
+    """
+    state = ctx.state
+    if ctx.number - system.FINALIZED.get(state) > LAG_LIMIT:
+        NEXT_TURN.delete(state)
+        return
+    slot = ctx.slot + 1
+    member = lottery.secondary_author(randomness, slot, session.members_for(state, slot))
+    NEXT_TURN.put(state, Turn(slot=slot, account=member.account))
 
 
 def mark_absent(ctx: Context, standing: Container[bytes]) -> None:
