@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 
+from solvent.chain.ledger import Ledger
+from solvent.rpc.answers.chain import MomentJson
 from solvent.rpc.answers.explorer import ValidatorPresenceJson, WorkerPresence
-from solvent.runtime.pallets import staking, system, workers
+from solvent.runtime.block import slot_of
+from solvent.runtime.pallets import staking, timestamp, workers
 from solvent.runtime.pallets.workers import Worker, presence
 from solvent.runtime.state import State
 
@@ -29,12 +32,20 @@ def find_last_renewal(state: State, account: bytes, role: str) -> int:
     return 0 if lease is None else lease.block
 
 
+def render_sighting(ledger: Ledger, state: State, number: int) -> MomentJson:
+    """Render the block in which a worker was seen. Its slot gives the time, so a list loads no block for each row."""
+    block_hash = ledger.hash_at(number)
+    header = None if block_hash is None else ledger.header(block_hash)
+    time = None if header is None else timestamp.slot_start(state, slot_of(header.digest).slot)
+    return {"block": hex(number), "time": time}
+
+
 def render_validator_presence(state: State, account: bytes | None) -> ValidatorPresenceJson:
     """Render what the chain records of a validator's presence. A development author has no ``account``."""
     record = None if account is None else staking.PRESENCE.get(state, account)
     if account is None or record is None:
         return {"lastSeen": None, "absent": False, "dueBlocks": None}
-    seen_time = record.seen_slot * system.parameters(state).block.slot_milliseconds
+    seen_time = timestamp.slot_start(state, record.seen_slot)
     return {
         "lastSeen": {"block": hex(record.seen_block), "time": seen_time} if record.seen_block else None,
         "absent": staking.is_absent(state, account),

@@ -8,8 +8,7 @@ from typing import NamedTuple
 
 from solvent.chain.ledger import Ledger
 from solvent.rpc.answers.tasks import Outlook, SilenceJson
-from solvent.rpc.views import blocks
-from solvent.rpc.views.presence import find_last_renewal
+from solvent.rpc.views.presence import find_last_renewal, render_sighting
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs import silence as verifier_silence
@@ -18,7 +17,7 @@ from solvent.runtime.state import State
 
 
 class _SilentJob(NamedTuple):
-    """The job of a silent worker. ``last_call`` is the block of its last recorded call about the task, or 0."""
+    """The job of a silent worker. ``last_call`` is the block of its last recorded call about the task."""
 
     account: bytes
     role: str
@@ -40,7 +39,8 @@ def _find_silent_jobs(state: State, task_id: bytes) -> Iterator[_SilentJob]:
         yield _SilentJob(
             account=task.solver,
             role=workers.SOLVER,
-            last_call=heartbeat.block if heartbeat else 0,
+            # Of the acceptance, the chain keeps only the clock height, which is never above its block.
+            last_call=max(silence.since, heartbeat.block if heartbeat else 0),
             deadline=task.deadline,
             replaceable_from=silence.replaceable_from,
             has_replacement=partial(solver_silence.has_replacement, state, task_id),
@@ -65,7 +65,7 @@ def _render(ledger: Ledger, state: State, job: _SilentJob) -> SilenceJson:
     return {
         "account": to_ss58(job.account),
         "role": job.role,
-        "since": blocks.moment(ledger, last_block),
+        "since": render_sighting(ledger, state, last_block),
         "outlook": outlook,
         "until": str(until),
         "secondsLeft": blocks_left * system.parameters(state).block.slot_milliseconds // 1000,

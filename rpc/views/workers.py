@@ -7,10 +7,9 @@ from itertools import islice
 
 from solvent.rpc.answers.explorer import WorkerJson
 from solvent.rpc.node_view import NodeView
-from solvent.rpc.views import blocks
 from solvent.rpc.views.eligibility import LATEST_TASKS, Eligibility
 from solvent.rpc.views.pages import indexed_from, require_index
-from solvent.rpc.views.presence import find_last_renewal, find_presence
+from solvent.rpc.views.presence import find_last_renewal, find_presence, render_sighting
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system, workers
@@ -37,7 +36,7 @@ def render_worker(node: NodeView, state: State, worker: Worker) -> WorkerJson:
         "slashed": str(worker.slashed),
         "rules": known.rules if known else system.FIRST_RULES,
         "presence": find_presence(state, worker),
-        "lastSeen": blocks.moment(node.ledger, last_renewal) if last_renewal else None,
+        "lastSeen": render_sighting(node.ledger, state, last_renewal) if last_renewal else None,
         "earned": earned,
         "indexedFrom": None if node.indexes is None else indexed_from(node.indexes),
     }

@@ -10,6 +10,7 @@ import pytest
 from solvent.rpc.transport.connections import ConnectionLimiter
 from solvent.rpc.transport.metrics import NodeCollector
 from solvent.rpc.transport.settings import RpcLimits
+from solvent.rpc.views import blocks
 from solvent.rpc.views import presence as presence_views
 from solvent.rpc.views.timeline import is_for_silence
 from solvent.runtime.crypto import to_ss58
@@ -106,6 +107,29 @@ def test_silence_counts_from_the_last_heartbeat() -> None:
     market.switch_off(solver)
     market.run(NOTICED)
     assert ask_silences(market)[0]["since"]["block"] == hex(heartbeat_block)
+
+
+def test_silence_counts_from_the_acceptance_if_the_last_renewal_is_older() -> None:
+    market = PresenceMarket()
+    silence_worker(market)
+    assert int(ask_silences(market)[0]["since"]["block"], 16) == market.clock - NOTICED
+
+
+def test_a_sighting_has_the_time_of_its_block(tmp_path: Path) -> None:
+    with Authorities(tmp_path / "db") as network:
+        network.grow(3)
+        ledger = network.ledger
+        assert presence_views.render_sighting(ledger, ledger.state(), 2) == blocks.moment(ledger, 2)
+
+
+def test_a_replacement_is_withdrawn_before_its_time_if_the_other_worker_is_offline_too() -> None:
+    market = PresenceMarket(solvers=2)
+    silence_worker(market)
+    market.switch_off(*market.online)
+    (announced,) = ask_silences(market)
+    assert announced["outlook"] == "replacement"
+    market.run(int(announced["until"]) - market.clock - 1)
+    assert ask_silences(market)[0]["outlook"] == "no_other"
 
 
 def test_an_unknown_task_has_no_silences() -> None:
