@@ -1,4 +1,4 @@
-"""Times of blocks and estimated durations, in words."""
+"""Formatting of block times and estimated durations."""
 
 from __future__ import annotations
 

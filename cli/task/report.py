@@ -200,7 +200,10 @@ def show_estimate(
     needs = offer.needs
     if needs.rules > system.FIRST_RULES:
         workers = f"solvers: {needs.solvers}, verifiers: {needs.verifiers}"
-        say(f"It needs workers that support runtime version {needs.rules}. This network has {workers}.")
+        say(
+            f"It needs workers that support runtime version {needs.rules}. This network has {workers}. "
+            "Paused and lapsed ones are not counted."
+        )
     for name, value in _get_noted_options(offer, request).items():
         if value:
             say(TASK_OPTIONS[name].estimate_note.format(value))

@@ -1,4 +1,4 @@
-"""A task's silent workers, and what will become of their jobs. The runtime has the rules; clients only word this."""
+"""A task's silent workers, and what will become of their jobs. The runtime has the rules; clients only format this."""
 
 from __future__ import annotations
 

@@ -17,6 +17,7 @@ from solvent.runtime.pallets.tasks import Assurance, Estimate, Options, TaskSpec
 from solvent.runtime.pallets.tasks.assurance import compute_deterred_value
 from solvent.runtime.pallets.tasks.pricing import coverage_of
 from solvent.runtime.pallets.tasks.stakes import detection_of_one
+from solvent.times import show_duration
 
 
 class Risk(NamedTuple):
@@ -137,7 +138,7 @@ class Guarantee:
     def _describe_wait(self) -> str:
         floor = show_amount(self.requirements.pool_stake, "up")
         safe_stake = show_amount(self.safe_stake, "up")
-        longest_wait = _show_duration(self.wait_seconds)
+        longest_wait = show_duration(self.wait_seconds)
         sentences = []
         if self.shrunk_risk.detection:
             shrunk = self._describe_risk(self.shrunk_risk)
@@ -176,10 +177,6 @@ class Guarantee:
         if largest is not None and largest.reason == tasks.Reason.PAUSED:
             return " Paused and lapsed verifiers count until they unbond, since they could return and collude."
         return ""
-
-
-def _show_duration(seconds: int) -> str:
-    return f"about {round(seconds / 3600):,} hours" if seconds >= 2 * 3600 else f"{seconds:,} seconds"
 
 
 def compute_guarantee(

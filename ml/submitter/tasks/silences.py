@@ -1,4 +1,4 @@
-"""`Silence`: a worker that has fallen silent on a task, in words. The node says what follows from it."""
+"""`Silence`: a worker that has fallen silent on a task. The node decides its outlook; this formats it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-// Who is there: when workers and validators were last seen, and a task's silent workers. The node decides; this words it.
+// When workers and validators were last seen, and a task's silent workers. The node decides; this formats it.
 
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
