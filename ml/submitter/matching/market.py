@@ -277,10 +277,11 @@ def find_speed_obstacle(client: Client, spec: TaskSpec, minimum_speed: int) -> s
     """Explain that too few workers promise a task's minimum speed. Empty if enough do."""
     if not minimum_speed:
         return ""
-    terms = dict(client.items(workers.TERMS))
+    # Paused workers count: a development chain refuses a task for this obstacle, and its user may yet restart them.
+    lapsed = {key for key, lease in client.items(workers.LEASES) if lease.has_lapsed}
+    promises = [(key, terms.speed) for key, terms in client.items(workers.TERMS) if key not in lapsed]
     for role, count in _count_by_role(spec).items():
-        active = find_active(client, role)
-        speeds = sorted(terms[account, role].speed for account in active if (account, role) in terms)
+        speeds = sorted(speed for (_, worker_role), speed in promises if worker_role == role)
         promised_speed = speeds[-count] if len(speeds) >= count else 0
         if promised_speed < minimum_speed:
             block = client.read(system.PARAMETERS).block

@@ -44,6 +44,14 @@ def test_a_lapsed_solver_meets_no_requirement() -> None:
     assert obstacle == "It would wait for a solver: it needs 1, and 0 are active, of 1 registered."
 
 
+def test_the_speed_of_a_stopped_solver_still_counts() -> None:
+    market = PresenceMarket()
+    for name in market.online:
+        market.submit(name, workers.SetTerms(key_of(name)[1], BOND, private=False, speed=SPEED))
+    market.submit(SOLVERS[0], workers.SetAsk(workers.SOLVER, 1, 0))
+    assert find_speed_obstacle(cast(Client, StateNode(market)), LONG_TASK, SPEED) == ""
+
+
 def test_a_task_is_not_said_to_wait_for_verifiers_that_lapsed_after_its_submission() -> None:
     market = PresenceMarket(solvers=0, verifiers=3)
     market.submit_task(pool_stake=2 * BOND)
