@@ -9,7 +9,7 @@ from pathlib import Path
 from solvent.certificates import Verified
 from solvent.certificates.claims import TRAINING, Standing
 from solvent.certificates.evidence import count, show_hash
-from solvent.certificates.findings import is_fully_traced
+from solvent.certificates.findings import list_partly_traced
 from solvent.certificates.records import SettledTask
 from solvent.certificates.steps import accumulates, read_ends, show_micro_batches, show_sizes, show_steps
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
@@ -174,7 +174,7 @@ def _compare_shards(comparison: Comparison, verified: Verified, source: Path) ->
         return {}
     comparison.has_program = True
     comparison.findings.established.append("The task file gives the certified program, data and merge of every shard.")
-    if not all(is_fully_traced(certified, task) for task in certified.lineage.values() if task.origins):
+    if list_partly_traced(certified):
         comparison.doubt("Cannot confirm that every merge starts from the shards before it.")
     comparison.remarks += _describe_shards(verified, bundle)
     return shards

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import lru_cache
 from itertools import pairwise
 
 from solvent.certificates.records import Certified, SettledTask, hash_program
@@ -10,12 +11,12 @@ from solvent.certificates.standings import continues_training, resumes_origin
 from solvent.ml.training.cut_inputs import cut_inputs
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.job import compute_scalars_root
-from solvent.ml.training.proof import build_copy_program, state_layout
+from solvent.ml.training.proof import build_copy_program
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime import codec
 from solvent.runtime.pallets.tasks import TaskSpec
-from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.vm.check import decode_program
 
 
 def list_first_tasks(certified: Certified) -> list[SettledTask]:
@@ -44,7 +45,15 @@ def is_cut(certified: Certified, task: SettledTask) -> bool:
         return False
     if len({origin.base for origin in task.origins}) > 1:
         return False
-    return spec.init_program == hash_program(codec.encode(build_copy_program(state_layout(check_bytes(train)))))
+    return spec.init_program == _hash_copy_program(train)
+
+
+@lru_cache(maxsize=1)  # the parts of one training are asked about in a row
+def _hash_copy_program(train: bytes) -> bytes:
+    """A training program reads the state that it leaves, so its inputs give the layout without a costly check."""
+    inputs = decode_program(train).inputs
+    layout = {source.name: (source.dtype, source.shape) for source in inputs if source.kind == "state"}
+    return hash_program(codec.encode(build_copy_program(layout)))
 
 
 def list_steps(parts: Sequence[SettledTask]) -> list[range]:

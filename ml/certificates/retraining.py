@@ -106,7 +106,9 @@ def _sort_tasks(certified: Certified, bases: Mapping[bytes, Sequence[bytes]]) ->
 def _locate_cuts(certified: Certified) -> dict[bytes, tuple[SettledTask, range]]:
     """Return, for each part that was cut, the task that has the whole recording, and its steps in that."""
     cuts: dict[bytes, tuple[SettledTask, range]] = {}
-    for task in _sort_tasks(certified, _trace_bases(certified, None)):
+    in_order = _sort_tasks(certified, _trace_bases(certified, None))
+    # Parts share their program, so they stay in order, and each program is decoded once.
+    for task in sorted(in_order, key=lambda task: task.spec.program):
         if is_cut(certified, task):
             before = certified.lineage[task.origins[0].base]
             whole, done = cuts.get(before.id, (before, range(before.spec.first_step + before.spec.steps)))

@@ -7,13 +7,14 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from solvent.certificates.evidence import InvalidCertificate, count, show_hash
-from solvent.certificates.records import Certified, SettledTask
+from solvent.certificates.records import Certified, SettledTask, list_programs
 from solvent.certificates.validation import validate_programs
 from solvent.machine.resources import available_memory
 from solvent.machine.sizes import format_size
 from solvent.ml.certificates.program_costs import count_rows, measure_memory
 from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.executor import Executor
+from solvent.ml.progress import stage
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import Inputs, StepRunner, keep_unchanged
 from solvent.ml.training.tensors import Tensors
@@ -57,8 +58,11 @@ class TaskReplay:
 
     def get_program(self, segment: int) -> CheckedProgram:
         """Return the program that a segment runs."""
-        spec = self.task.spec
-        return check_bytes(self.certified.programs[spec.program if segment else spec.init_program])
+        return check_bytes(self.certified.programs[self.get_program_root(segment)])
+
+    def get_program_root(self, segment: int) -> bytes:
+        """Return the root of the program that a segment runs."""
+        return self.task.spec.program if segment else self.task.spec.init_program
 
 
 @dataclass(frozen=True)
@@ -93,32 +97,39 @@ class Work:
 
 
 def require_replayable(certified: Certified, task: SettledTask, segments: range) -> None:
-    """Raise `CannotReplay` unless the result of these segments can be computed and compared.
-
-    :raises InvalidCertificate: The task's programs are invalid, or do not fit its spec.
-    """
+    """Raise `CannotReplay` unless the result of these segments can be computed and compared."""
     if task.spec.mode != tasks.EXACT:
         raise CannotReplay(f"task {show_hash(task.id)} is tolerant, so a replay would not give the same bits")
     if "programs" in certified.list_lacking(task):
         raise CannotReplay(f"the certificate lacks the programs of task {show_hash(task.id)}")
     if not task.checkpoints and segments.stop < task.segments.stop:
         raise CannotReplay("the certificate lacks the checkpoint roots, so only `--replay all` can be compared")
-    validate_programs(certified, task)
 
 
 def measure_work(replays: Sequence[TaskReplay], kept_states: int = 0) -> Work:
-    """Return the work of some replays, without allocating its memory. Raises `CannotReplay` if that is not available.
+    """Validate the programs of one certificate's replays, and return their work, without allocating its memory.
+
+    Call it before running them, and after the cheaper checks of all of them.
 
     :param kept_states: How many final states of other tasks wait for a merge meanwhile.
+    :raises InvalidCertificate: A task's programs are invalid, or do not fit its spec.
+    :raises CannotReplay: The memory is not available.
     """
     work = Work()
-    memory: dict[bytes, int] = {}
-    for replay in replays:
-        for program, segments in _group_by_program(replay):
-            if program.root not in memory:
-                memory[program.root] = measure_memory(program, STATE_COPIES + kept_states)
-            steps = 1 if 0 in segments else replay.training_steps
-            work += Work(len(segments), steps, steps * program.gas, memory[program.root], steps * count_rows(program))
+    runs: dict[bytes, Work] = {}
+    roots = {root for replay in replays for root in list_programs(replay.task.spec)}
+    with stage("checking", len(roots), "programs") as advance:
+        validate_programs(replays[0].certified, [replay.task for replay in replays], on_checked=advance)
+    with stage("planning", len(replays), "tasks") as advance:
+        for done, replay in enumerate(replays, 1):
+            for segments in _group_by_program(replay):
+                root = replay.get_program_root(segments[0])
+                if root not in runs:
+                    runs[root] = _measure_run(replay.get_program(segments[0]), kept_states)
+                run = runs[root]
+                steps = 1 if 0 in segments else replay.training_steps
+                work += Work(len(segments), steps, steps * run.operations, run.memory, steps * run.samples)
+            advance(done)
     available = available_memory()
     if work.memory > available:
         where = "in a browser, so run `solvent verify` instead" if sys.platform == "emscripten" else "on this machine"
@@ -126,10 +137,15 @@ def measure_work(replays: Sequence[TaskReplay], kept_states: int = 0) -> Work:
     return work
 
 
-def _group_by_program(replay: TaskReplay) -> Iterable[tuple[CheckedProgram, range]]:
+def _measure_run(program: CheckedProgram, kept_states: int) -> Work:
+    memory = measure_memory(program, STATE_COPIES + kept_states)
+    return Work(steps=1, operations=program.gas, memory=memory, samples=count_rows(program))
+
+
+def _group_by_program(replay: TaskReplay) -> Iterable[range]:
     segments = replay.segments
     groups = (segments[:1], segments[1:]) if 0 in segments else (segments,)
-    return [(replay.get_program(group[0]), group) for group in groups if group]
+    return [group for group in groups if group]
 
 
 def run_segments(replay: TaskReplay, state: Tensors, backend: Backend, on_step: StepListener) -> Tensors:
@@ -143,7 +159,8 @@ def run_segments(replay: TaskReplay, state: Tensors, backend: Backend, on_step: 
     task = replay.task
     inputs = replay.load()
     roots = task.checkpoints or (*[b""] * (segment_count(task.spec) - 1), task.task.final_root)
-    for program, segments in _group_by_program(replay):
+    for segments in _group_by_program(replay):
+        program = replay.get_program(segments[0])
         executor = Executor(program, backend=backend)
         runner = StepRunner(program, segment_job(task.spec, roots, segments[0]), inputs, executor=executor)
         for segment in segments:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Set
 from contextlib import contextmanager
 from dataclasses import dataclass, field, fields
-from functools import lru_cache
+from functools import cache
 from itertools import groupby
 
 from solvent.amounts import show_amount
@@ -400,7 +400,7 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
         if settled.task.submitter in {settled.task.solver, *(x[0] for x in settled.replays or ())}
     ]:
         yield f"The submitter's own account trained or audited {which(own)}."
-    if mixed := [settled for settled in lineage if settled.origins and not is_fully_traced(certified, settled)]:
+    if mixed := list_partly_traced(certified):
         yield f"Some starting tensors of {which(mixed)} are not shown to come from other tasks."
     if reduced := [settled for settled in lineage if certified.list_lacking(settled)]:
         lacking = {name for settled in reduced for name in certified.list_lacking(settled)}
@@ -428,13 +428,16 @@ def warn_of_pools(lineage: Iterable[SettledTask]) -> Iterator[str]:
             )
 
 
-def is_fully_traced(certified: Certified, settled: SettledTask) -> bool:
-    """Return whether the origins cover every tensor that the task's init program reads."""
-    init = certified.programs.get(settled.spec.init_program)
-    traced = sum(origin.tensors for origin in settled.origins)
-    return init is not None and traced == _count_state_inputs(init)
+def list_partly_traced(certified: Certified) -> list[SettledTask]:
+    """Return the tasks with origins that are not shown to cover every tensor which the init program reads."""
 
+    @cache  # thousands of tasks may share a few large programs
+    def count_read(root: bytes) -> int | None:
+        init = certified.programs.get(root)
+        return None if init is None else sum(source.kind == "state" for source in decode_program(init).inputs)
 
-@lru_cache(maxsize=256)  # thousands of tasks may share a few large programs
-def _count_state_inputs(program: bytes) -> int:
-    return sum(source.kind == "state" for source in decode_program(program).inputs)
+    return [
+        task
+        for task in certified.lineage.values()
+        if task.origins and sum(origin.tensors for origin in task.origins) != count_read(task.spec.init_program)
+    ]

@@ -19,6 +19,7 @@ from solvent.certificates.score_findings import describe_score, name_score
 from solvent.certificates.scores import Score, name_results, read_statement, verify_score
 from solvent.certificates.statement import CARD_FILE
 from solvent.certificates.trust import Confirmation, confirm_with_node, describe_offline_trust, validate_origin
+from solvent.certificates.validation import ProgramBudget
 from solvent.certificates.weights import Leaf, Weights
 from solvent.client import Client
 from solvent.runtime.block import header_hash
@@ -41,6 +42,7 @@ def verify_scores(
     certified: Certified,
     anchor: Anchor,
     findings: Findings,
+    budget: ProgramBudget | None = None,
 ) -> list[Score]:
     """Verify the evaluations at these paths, and add to the findings. Raises `InvalidCertificate`.
 
@@ -50,7 +52,7 @@ def verify_scores(
     for path in paths:
         try:
             with examining(path), _naming(path):
-                score, trust = _verify_statement(folder, path, model, certified.chain.genesis, anchor)
+                score, trust = _verify_statement(folder, path, model, certified.chain.genesis, anchor, budget)
         except NotChecked as error:
             findings.doubt(path, f"The score in {quote(path)} is not shown: {error}.")
             continue
@@ -61,7 +63,7 @@ def verify_scores(
 
 
 def _verify_statement(
-    folder: Path, path: str, model: Mapping[str, Leaf], genesis: bytes, anchor: Anchor
+    folder: Path, path: str, model: Mapping[str, Leaf], genesis: bytes, anchor: Anchor, budget: ProgramBudget | None
 ) -> tuple[Score, Findings]:
     statement = read_statement(folder, path)
     validate_origin(statement.evidence, genesis, None, None)
@@ -69,7 +71,7 @@ def _verify_statement(
         raise NotChecked("its proof does not contain the checkpoint. Also pass --url or --genesis")
     if not os.path.lexists(folder / name_results(path)):
         raise NotChecked(f"its results, {quote(name_results(path))}, are missing. Download that file too")
-    score = verify_score(folder, statement, model)
+    score = verify_score(folder, statement, model, budget)
     trust = _describe_trust(score.certified, anchor)
     return replace(score, certified=trust.certified) if isinstance(trust, Confirmation) else score, trust
 

@@ -35,7 +35,7 @@ from solvent.certificates.statement import (
     validate_claims,
 )
 from solvent.certificates.texts import Text, prove_texts
-from solvent.certificates.validation import verify_tasks
+from solvent.certificates.validation import ProgramBudget, verify_tasks
 from solvent.certificates.weights import Leaf
 from solvent.formats.evaluation_format import (
     COLUMNS,
@@ -246,7 +246,9 @@ def read_statement(folder: Path, path: str) -> ScoreStatement:
     return ScoreStatement(path, document, evidence)
 
 
-def verify_score(folder: Path, statement: ScoreStatement, model: Mapping[str, Leaf]) -> Score:
+def verify_score(
+    folder: Path, statement: ScoreStatement, model: Mapping[str, Leaf], budget: ProgramBudget | None = None
+) -> Score:
     """Verify a statement against a folder's results and its ``model``'s leaves. Raises `InvalidCertificate`.
 
     The caller must trust the evidence's chain.
@@ -261,7 +263,7 @@ def verify_score(folder: Path, statement: ScoreStatement, model: Mapping[str, Le
         case _:
             scorer = dataset = ""
     require(scorer in COLUMNS and DATASET_NAME.fullmatch(dataset), "it names no valid scorer or dataset")
-    score = prove_score(verify_tasks(statement.evidence), scorer, results, model, dataset)
+    score = prove_score(verify_tasks(statement.evidence, budget), scorer, results, model, dataset)
     if document["predicateType"] == PREDICATE_TYPE:
         score = replace(score, version=1)
     validate_claims(document, _build_document(score), "statement")

@@ -8,13 +8,15 @@ before it did, so today's checks serve for all. Their cost follows the certifica
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from graphlib import CycleError, TopologicalSorter
+from hashlib import sha256
 
 from solvent.certificates.evidence import MAX_QUOTED, Evidence, InvalidCertificate, NotChecked, require, show_hash
 from solvent.certificates.records import Certified, SettledTask, list_bases, list_programs, verify_evidence
 from solvent.runtime import codec
+from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.errors import CodecError, InvalidBlock, ProgramError, SolventError
 from solvent.runtime.hashing import HASH_BYTES
 from solvent.runtime.market_parameters import MarketParameters
@@ -24,9 +26,16 @@ from solvent.runtime.pallets.tasks.calls import MAXIMUM_SPEC_BYTES
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT, field_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import validate_options
-from solvent.runtime.vm.check import MAX_INPUTS, PROGRAM_VERSION, CheckedProgram, decode_program
+from solvent.runtime.vm.check import (
+    MAX_INPUTS,
+    PROGRAM_VERSION,
+    CheckedProgram,
+    bound_distinct,
+    check_job,
+    decode_program,
+)
 from solvent.runtime.vm.operators import OPERATORS
-from solvent.runtime.vm.program import INPUT_KINDS
+from solvent.runtime.vm.program import INPUT_KINDS, MAX_NODES, MAX_PROGRAM_BYTES
 
 CEILINGS = {
     "maximum_steps": 2**32 - 1,  # a step's number is a Philox counter
@@ -39,11 +48,29 @@ CEILINGS = {
 }
 """The limits of a spec that a genesis sets, each with the most that a settled task can have on any chain."""
 SCALAR_BYTES = 4
-EAGER_WEIGHT = 2 * 10**9
-"""The nanoseconds, by the runtime's weights, after which programs are checked only if they are about to run."""
 
 
-def verify_tasks(evidence: Evidence) -> Certified:
+class ProgramBudget:
+    """The time for checking programs that are not about to run, by the runtime's weights. Mutable.
+
+    It suffices for any one program. A folder's certificate and all its scores share one budget.
+    """
+
+    def __init__(self) -> None:
+        self._nanoseconds = tasks.check_weight(MAX_PROGRAM_BYTES, MAX_NODES)
+
+    def check(self, data: bytes) -> CheckedProgram | None:
+        """Check a program; return None if that could take longer than the time left."""
+        most = tasks.check_weight(len(data), min(bound_distinct(data), MAX_NODES))
+        if most > self._nanoseconds and len(data) <= MAX_PROGRAM_BYTES:  # a longer one fails at once
+            return None
+        self._nanoseconds -= most  # a check that fails has taken time too
+        checked = _check_program(data)
+        self._nanoseconds += most - tasks.check_weight(len(data), checked.distinct_nodes)
+        return checked
+
+
+def verify_tasks(evidence: Evidence, budget: ProgramBudget | None = None) -> Certified:
     """Do as `verify_evidence` for a stranger's evidence, whose tasks must be ones that its chain can have settled.
 
     :raises InvalidCertificate: A proof is invalid, or a record is malformed or out of bounds.
@@ -62,25 +89,66 @@ def verify_tasks(evidence: Evidence) -> Certified:
             _validate_origins(task)
             require(tasks.compute_task_id(task.spec) == task.id, "its id is not the hash of its spec")
     _validate_order(certified.lineage)
-    weight = 0
-    for task in lineage:
-        if weight < EAGER_WEIGHT:
-            weight += validate_programs(certified, task)
+    validate_programs(certified, lineage, budget or ProgramBudget())
     return certified
 
 
-def validate_programs(certified: Certified, task: SettledTask) -> int:
-    """Check the programs that a certificate has of a task, and return the weight of that. Raises as `verify_tasks`.
+def validate_programs(
+    certified: Certified,
+    lineage: Collection[SettledTask],
+    budget: ProgramBudget | None = None,
+    on_checked: Callable[[int], object] = lambda _: None,
+) -> None:
+    """Check the programs that a certificate has of some tasks. Raises as `verify_tasks`.
 
-    Call it before running one: in a long lineage, `verify_tasks` has checked only the last tasks' programs.
+    Call it without a budget before running one. It goes program by program, not task by task: thousands of tasks can
+    share more programs than fit into memory, and each is checked only once.
+
+    :param on_checked: Called with the number of programs that are done.
     """
-    spec = task.spec
-    encoded = {root: certified.programs[root] for root in list_programs(spec) if root in certified.programs}
-    with _naming(task):
-        checked = {root: _check_program(data) for root, data in encoded.items()}
-        if spec.program in checked:
-            tasks.validate_programs(spec, checked[spec.program], checked.get(spec.init_program))
-    return sum(tasks.check_weight(len(encoded[root]), checked[root].distinct_nodes) for root in checked)
+    users: dict[bytes, list[SettledTask]] = {}
+    for task in lineage:
+        for root in list_programs(task.spec):
+            if root in certified.programs:
+                users.setdefault(root, []).append(task)
+    check = budget.check if budget else _check_program
+    layouts: dict[bytes, bytes] = {}
+    for done, (root, sharing) in enumerate(users.items(), 1):
+        with _naming(sharing[0]):
+            program = check(certified.programs[root])
+        if program is not None:
+            _validate_training(program, [task for task in sharing if task.spec.program == root])
+            _validate_init(program, [task for task in sharing if task.spec.init_program == root])
+            _validate_layout(program, sharing, layouts)
+        on_checked(done)
+
+
+def _validate_training(program: CheckedProgram, users: Sequence[SettledTask]) -> None:
+    for task in users:
+        with _naming(task):
+            if task is users[0]:
+                tasks.validate_programs(task.spec, program, None)
+            else:  # of that function's checks, only this one depends on the spec
+                job = tasks.segment_job(task.spec, (bytes(HASH_BYTES),) * 2, 1)
+                check_job(program, codec.replace(job, steps=task.spec.steps))
+
+
+def _validate_init(program: CheckedProgram, users: Sequence[SettledTask]) -> None:
+    kinds = {source.kind for source in program.program.inputs}
+    for task in users:
+        allowed = ("key",) if task.spec.start == EMPTY_STATE_ROOT else ("key", "state")
+        with _naming(task):
+            require(kinds.issubset(allowed), f"the init program may read {' and '.join(allowed)} only")
+            check_job(program, tasks.segment_job(task.spec, (), 0))
+
+
+def _validate_layout(program: CheckedProgram, users: Sequence[SettledTask], layouts: dict[bytes, bytes]) -> None:
+    """Both programs of a task must leave the same tensors. ``layouts`` keeps the first one's hash for each task."""
+    layout = sha256(codec.encode([(name, *tensor) for name, _, tensor in program.state])).digest()
+    for task in users:
+        with _naming(task):
+            is_same = layouts.setdefault(task.id, layout) == layout
+            require(is_same, "the init program leaves another state than the training program reads")
 
 
 def _widen_limits(markets: Sequence[MarketParameters]) -> MarketParameters:

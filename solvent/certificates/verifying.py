@@ -55,7 +55,7 @@ from solvent.certificates.statement import (
 )
 from solvent.certificates.steps import read_ends
 from solvent.certificates.trust import confirm_with_node, describe_offline_trust, read_hash, validate_origin
-from solvent.certificates.validation import verify_tasks
+from solvent.certificates.validation import ProgramBudget, verify_tasks
 from solvent.certificates.weights import (
     MAX_WEIGHTS_BYTES,
     Weights,
@@ -175,7 +175,8 @@ def verify_folder(
     with _excusing_machine():
         statement = _read_statement(folder)
         validate_origin(statement.evidence, genesis, checkpoint, client)
-        certified = verify_tasks(statement.evidence)
+        budget = ProgramBudget()
+        certified = verify_tasks(statement.evidence, budget)
         validate_claims(statement.claims, build_claims(certified))
         if client is None:
             trust = describe_offline_trust(certified, checkpoint, now)
@@ -192,7 +193,7 @@ def verify_folder(
         if evaluations:
             model = read_model_leaves(folder / verified.weights.model_format.weights_file, certified)
             anchor = Anchor(genesis, checkpoint, client, now)
-            scores = verify_scores(folder, evaluations, model, certified, anchor, verified.findings)
+            scores = verify_scores(folder, evaluations, model, certified, anchor, verified.findings, budget)
             verified.scores.extend(scores)
             doubt_unscored_tensors(scores, verified.weights, verified.findings)
         if CARD_FILE in verified.harmless:

@@ -99,16 +99,17 @@ def add_ancestors(chain: OwnChain, inits: list[Program]) -> None:
         chain.records[f"tasks {number}"] = replace(task, spec=spec)
 
 
-def build_costly_init() -> Program:
+def build_costly_init(value: int = 0) -> Program:
     """Return an init program whose nodes are all distinct, so that it takes as long to check as any."""
-    fills = tuple(Node("fill", (0, 1 + size), ()) for size in range(MAX_NODES - 1))
+    fills = tuple(Node("fill", (value, 1 + size), ()) for size in range(MAX_NODES - 1))
     return replace(START, nodes=START.nodes + fills)
 
 
 def add_invalid_ancestor(chain: OwnChain) -> None:
-    """Hide an invalid program behind one that uses up the time for checking them."""
-    invalid = replace(START, nodes=(*START.nodes, Node("fill", (0, 0), ())))
-    add_ancestors(chain, [build_costly_init(), invalid])
+    """Hide a small invalid program among 24 valid and costly ones."""
+    inits = [*map(build_costly_init, range(24))]
+    inits.insert(12, replace(START, nodes=(*START.nodes, Node("fill", (0, 0), ()))))
+    add_ancestors(chain, inits)
 
 
 def build_compressed_init(number: int) -> Program:
