@@ -3,23 +3,32 @@
 On a voting network such a value comes from a finalized block, with a proof that leads to the genesis which
 `solvent.known_networks` expects. That genesis alone says whether the chain is a development chain, which is read as
 usual. The node's unproven answers only tell how long to wait for finality.
+
+An old block can still have a member or proxy that was removed since. So a value that gives somebody a key needs a
+recent one, by this machine's clock or, if that is ahead, by `measure_clock`.
 """
 
 from __future__ import annotations
 
 import math
+import secrets
 import threading
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cached_property
-from typing import Any
+from itertools import takewhile
+from typing import Any, NamedTuple
 
 from solvent.client import NO_KEY, Client
 from solvent.connection.transport import split_urls
 from solvent.errors import BadAnswer, NotFinalized, RateLimited, RpcFailed, StaleHead, UnknownNetwork
 from solvent.extrinsics.arguments import storage_key
 from solvent.extrinsics.balance_checks import Reader
+from solvent.extrinsics.sending import Sender, send_and_wait
+from solvent.finality.history import fetch_ancestors
 from solvent.finality.known_keys import has_known_keys
+from solvent.keys import ProxySeed
 from solvent.known_networks import (
     CHECKPOINT_VARIABLE,
     GENESIS_VARIABLE,
@@ -37,6 +46,7 @@ from solvent.runtime.merkle import verify_multiproof
 from solvent.runtime.pallets import system, tasks, timestamp
 from solvent.runtime.parameters import BlockParameters
 from solvent.runtime.state import Map
+from solvent.runtime.trees import hash_tagged
 from solvent.text_files import UnreadableFile
 
 FINALITY_SECONDS = 120.0
@@ -47,13 +57,18 @@ RETRY_SECONDS = 10.0
 """How long a node may fail to prove anything: it can be catching up after a failover, or have just pruned a state."""
 POLL_SECONDS = 1.0
 """The shortest time between two requests for the latest finalized block."""
+MAX_REMARKS = 3
+"""How many remarks one client pays for to measure its clock. A node could ask for them without end."""
 
 _creating = threading.Lock()
 
 
-def read_proven(chain: Reader, descriptor: Map[Any, Any], keys: Sequence[Any]) -> list[Any]:
+def read_proven(
+    chain: Reader, descriptor: Map[Any, Any], keys: Sequence[Any], may_be_old: Callable[[Any], bool] = lambda _: False
+) -> list[Any]:
     """Return entries of a map as a recent finalized block has them, once the latest changes are final.
 
+    :param may_be_old: Returns whether an entry gives nobody a key. If none does, the block may be of any age.
     :raises UnknownNetwork: The node names another genesis than expected.
     :raises BadAnswer: A proof is invalid, or its block is too old (`StaleHead`).
     :raises NotFinalized: The changes were not finalized in time.
@@ -62,8 +77,7 @@ def read_proven(chain: Reader, descriptor: Map[Any, Any], keys: Sequence[Any]) -
     prover = _find_prover(chain)
     if prover is None:
         return claimed
-    max_age = max(MAX_AGE_SECONDS, MAX_AGE_SLOTS * prover.blocks.slot_milliseconds / 1000)
-    return prover.prove(descriptor, keys, lambda values: values == claimed, max_age)
+    return prover.prove(descriptor, keys, lambda values: values == claimed, may_be_old)
 
 
 def require_proven(chain: Reader, descriptor: Map[Any, Any], key: Any, holds: Callable[[Any], bool]) -> None:
@@ -79,11 +93,24 @@ def require_proven(chain: Reader, descriptor: Map[Any, Any], key: Any, holds: Ca
         return values[0] is not None and holds(values[0])
 
     prover = _find_prover(chain)
-    if prover is not None and not is_confirmed(prover.prove(descriptor, [key], is_confirmed, math.inf)):
+    if prover is not None and not is_confirmed(prover.prove(descriptor, [key], is_confirmed, lambda _: True)):
         raise BadAnswer(
             f"the finalized chain contradicts the node's {descriptor.pallet}.{descriptor.name}: the entry has just "
             "changed, or the node lies; if this recurs, use another node"
         )
+
+
+def measure_clock(chain: Reader, sender: Sender, secret_key: bytes) -> None:
+    """Let `read_proven` recognize recent blocks although this machine's clock is ahead. Only then it costs a fee.
+
+    It sends a random remark. The finalized block that has it cannot be older than the remark, whatever the node does.
+    """
+    if isinstance(secret_key, ProxySeed):  # it may sign no remark
+        return
+    with suppress(UnknownNetwork):  # nothing is proven there, at any age
+        prover = _find_prover(chain)
+        if prover is not None:
+            prover.measure_clock(sender, secret_key)
 
 
 def read_task(chain: Reader, task_id: bytes) -> tasks.Task | None:
@@ -143,6 +170,19 @@ def _attach_prover(client: Client) -> Prover:
         return prover
 
 
+class _ClockReading(NamedTuple):
+    """This machine's two clocks at one moment, and the latest that the chain's time can have been then, in seconds."""
+
+    wall: float
+    monotonic: float
+    chain: float
+
+    def bound_now(self) -> float:
+        """Return the latest that the chain's time can be now."""
+        # The wall clock can be set back, and the monotonic one stands still while the machine sleeps.
+        return self.chain + max(time.time() - self.wall, time.monotonic() - self.monotonic)
+
+
 class Prover:
     """Follows one client's finalized chain, from what this machine knows of it. Mutable; any thread may use it."""
 
@@ -154,6 +194,8 @@ class Prover:
         self._head: Header | None = None
         self._followed_at = -math.inf
         self._saved: KnownNetwork | None = None
+        self._readings: list[_ClockReading] = []
+        self._remarks = 0
 
     @cached_property
     def doubt(self) -> str:
@@ -188,6 +230,54 @@ class Prover:
         """The block parameters of the verified genesis."""
         return system.parameters(self.light._first_state()).block
 
+    @property
+    def _max_age(self) -> float:
+        return max(MAX_AGE_SECONDS, MAX_AGE_SLOTS * self.blocks.slot_milliseconds / 1000)
+
+    def _measure_age(self, milliseconds: int) -> float:
+        """Return the age in seconds of a block with this timestamp."""
+        now = min([time.time(), *(reading.bound_now() for reading in self._readings)])
+        return now - milliseconds / 1000
+
+    def measure_clock(self, sender: Sender, secret_key: bytes) -> None:
+        """Read the chain's time from the block of a new remark, if even the node's best block seems old."""
+        age = self._measure_age(self._client.read(timestamp.NOW))
+        if age <= self._max_age / 2 or self._remarks >= MAX_REMARKS:  # the other half is for finality
+            return
+        self._remarks += 1
+        logger.warning(
+            "The node's best block is %.0f seconds old by this machine's clock. Checking the time, for one "
+            "transaction fee; correct the clock if it is ahead.",
+            age,
+        )
+        wall = time.time()
+        monotonic = time.monotonic()
+        remark = system.Remark(secrets.token_bytes(32))
+        outcome = send_and_wait(sender, secret_key, "system", remark)
+        if not outcome.ok:
+            return
+        with suppress(BadAnswer, RpcFailed):  # as after a reorganization; the clock then decides alone
+            slot_end = self._prove_time(remark, outcome.block_number) + self.blocks.slot_milliseconds
+            self._readings.append(_ClockReading(wall, monotonic, slot_end / 1000))
+
+    def _prove_time(self, remark: system.Remark, number: int) -> int:
+        """Return the timestamp of the finalized block ``number``. Raises `BadAnswer` unless it has the remark."""
+        deadline = time.monotonic() + FINALITY_SECONDS
+        while (head := self._follow()).number < number:
+            if time.monotonic() >= deadline:
+                raise NotFinalized(
+                    f"block {number} was not finalized within {FINALITY_SECONDS:g} seconds; try again, or use "
+                    "another node"
+                )
+            time.sleep(POLL_SECONDS)
+        ancestors = takewhile(lambda header: header.number >= number, fetch_ancestors(self._client, head))
+        block = [head, *ancestors][-1]
+        entries = _fetch_entries(self._client, block, {system.EVENTS.key, timestamp.NOW.key})
+        if hash_tagged(b"solvent:remark", remark.data) not in (entries[system.EVENTS.key] or b""):
+            raise BadAnswer(f"block {block.number} does not have the remark")
+        milliseconds: int = decode_entry(timestamp.NOW, entries[timestamp.NOW.key])
+        return milliseconds
+
     def _recall(self) -> list[KnownNetwork]:
         known = recall_networks(split_urls(self._client.url)).values()
         return [network for network in known if network.genesis == self._client.genesis_hash()]
@@ -200,7 +290,11 @@ class Prover:
                 remember_network(self._client.active_url, self._saved)
 
     def prove(
-        self, descriptor: Map[Any, Any], keys: Sequence[Any], is_awaited: Callable[[list[Any]], bool], max_age: float
+        self,
+        descriptor: Map[Any, Any],
+        keys: Sequence[Any],
+        is_awaited: Callable[[list[Any]], bool],
+        may_be_old: Callable[[Any], bool],
     ) -> list[Any]:
         """Return proven entries as soon as they are the awaited ones, or the node's present best block is final."""
         best = self._client.header().number
@@ -208,7 +302,7 @@ class Prover:
         while True:
             try:
                 head = self._follow()
-                values = self._read_at(head, descriptor, keys, max_age)
+                values = self._read_at(head, descriptor, keys, may_be_old)
             except RateLimited:
                 raise
             except (BadAnswer, RpcFailed) as error:
@@ -254,18 +348,21 @@ class Prover:
         if not has_known_keys(self.light._first_state()):
             remember_network(self._client.active_url, self._saved)
 
-    def _read_at(self, head: Header, descriptor: Map[Any, Any], keys: Sequence[Any], max_age: float) -> list[Any]:
+    def _read_at(
+        self, head: Header, descriptor: Map[Any, Any], keys: Sequence[Any], may_be_old: Callable[[Any], bool]
+    ) -> list[Any]:
         """Read entries and the block's time with one proof."""
         places = [storage_key(descriptor, key) for key in keys]
         clock = storage_key(timestamp.NOW, NO_KEY)
         entries = _fetch_entries(self._client, head, {clock, *places})
-        age = time.time() - decode_entry(timestamp.NOW, entries[clock]) / 1000
-        if age > max_age:
+        values = [decode_entry(descriptor, entries[place]) for place in places]
+        age = self._measure_age(decode_entry(timestamp.NOW, entries[clock]))
+        if age > self._max_age and not all(map(may_be_old, values)):
             raise StaleHead(
-                f"the node's latest finalized block is {age:.0f} seconds old, and at most {max_age:g} are allowed; "
-                "check this machine's clock, or use another node"
+                f"the node's latest finalized block is {age:.0f} seconds old, and at most {self._max_age:g} are "
+                "allowed; check this machine's clock, or use another node"
             )
-        return [decode_entry(descriptor, entries[place]) for place in places]
+        return values
 
 
 def _fetch_entries(client: Client, head: Header, places: set[bytes]) -> dict[bytes, bytes | None]:

@@ -21,8 +21,17 @@ from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.run import connect
+from solvent.ml.submitter.tasks.group_owners import require_known_owner
 from solvent.ml.submitter.tasks.key_rotation import change_keys
-from solvent.ml.submitter.tasks.private_tasks import kept_keys, require_public, resolve_allowlist, restore_keys
+from solvent.ml.submitter.tasks.private_tasks import (
+    Allowlist,
+    add_kept_keys,
+    kept_keys,
+    list_remaining_workers,
+    require_public,
+    resolve_allowlist,
+    restore_keys,
+)
 from solvent.ml.workers.audit.dispute_loop import play_disputes
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.audit.withheld_checkpoints import deliver
@@ -36,7 +45,8 @@ from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.node.config import development_genesis
 from solvent.node.networks import compute_genesis_hash
-from solvent.runtime.codec import Record, replace
+from solvent.runtime.block import Extrinsic
+from solvent.runtime.codec import Record, decode, replace
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.dispute.game import open_game
 from solvent.runtime.pallets import caps, disputes, groups, proofs, proxy, system, tasks
@@ -132,10 +142,8 @@ def _with_one_author(parameters: Any) -> Any:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("lie", ["forged", "no proof", "no finality", "other genesis file", "stale"])
-def test_nothing_is_sent_without_a_valid_and_recent_proof(
-    liar: LyingNode, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lie: str
-) -> None:
+@pytest.mark.parametrize("lie", ["forged", "no proof", "no finality", "other genesis file"])
+def test_nothing_is_sent_without_a_valid_proof(liar: LyingNode, client: Client, tmp_path: Path, lie: str) -> None:
     liar.claim(caps.PROXIES, FALSE_PROXY, account("//Verifier"))
     liar.forges_proofs = lie == "forged"
     liar.results = {
@@ -143,12 +151,71 @@ def test_nothing_is_sent_without_a_valid_and_recent_proof(
         "no finality": {"grandpa_proveAuthorities": {"steps": [], "complete": True}},
         "other genesis file": {"chain_getGenesis": development_genesis()},
     }.get(lie, {})
-    if lie == "stale":
-        later = SimpleNamespace(time=lambda: time.time() + 61, monotonic=time.monotonic, sleep=time.sleep)
-        monkeypatch.setattr(proven, "time", later)
-    with pytest.raises(StaleHead if lie == "stale" else BadAnswer):
+    with pytest.raises(BadAnswer):
         submit(client, tmp_path)
     assert not liar.extrinsics
+
+
+def set_clock_ahead(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
+    clock = SimpleNamespace(time=lambda: time.time() + seconds, monotonic=time.monotonic, sleep=time.sleep)
+    monkeypatch.setattr(proven, "time", clock)
+
+
+def list_sent(liar: LyingNode) -> list[str]:
+    return [decode(raw, Extrinsic).call.name for raw in liar.extrinsics]
+
+
+@pytest.mark.thorough
+def test_named_readers_and_restored_keys_need_no_recent_block(
+    liar: LyingNode, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    set_clock_ahead(monkeypatch, 3_600)
+    task_id = submit(client, tmp_path)
+    keys = kept_keys(task_id)
+    add_kept_keys(task_id, (*keys, bytes(32)))  # as if the node hid a rotation
+    assert restore_keys(client, SUBMITTER, task_id) == keys
+    assert kept_keys(task_id) == (*keys, bytes(32))
+    assert "remark" not in list_sent(liar)
+
+
+@pytest.mark.thorough
+def test_one_remark_makes_up_for_a_clock_that_is_ahead(
+    network: Network, liar: LyingNode, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send(network, "//Charlie", "proxy", proxy.AddProxy(account("//Charlie//proxy"), caps.WORKER, TOKEN))
+    group = make_group(network, *READERS, "//Charlie")
+    set_clock_ahead(monkeypatch, 600)
+    task_id = submit(client, tmp_path, [group])
+    assert can_open("//Charlie//proxy", network.full.read(groups.READERS, task_id))
+    assert change_keys(client, SUBMITTER, task_id, [account("//Verifier")]) == 2
+    assert list_sent(liar).count("remark") == 1
+
+    set_clock_ahead(monkeypatch, 661)  # a minute passes, in which the node shows no block
+    with pytest.raises(StaleHead):
+        proven.read_proven(client, groups.GROUPS, [group])
+
+
+@pytest.mark.thorough
+def test_an_old_block_without_the_remark_gives_no_member_or_proxy_a_key(
+    network: Network, liar: LyingNode, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send(network, "//Dave", "proxy", proxy.AddProxy(account("//Dave//proxy"), caps.WORKER, TOKEN))
+    group = make_group(network, *READERS)
+    earlier = network.full.submit_and_wait(SUBMITTER, "system", system.Remark(bytes(32)))
+    set_clock_ahead(monkeypatch, 600)
+    monkeypatch.setattr(client, "wait", lambda *_: earlier)  # the node says that this block has each remark
+    for readers in [[group], [to_ss58(account("//Dave"))]] * 2:
+        with pytest.raises(StaleHead):
+            submit(client, tmp_path, readers)
+    assert list_sent(liar) == ["remark"] * proven.MAX_REMARKS
+
+
+@pytest.mark.thorough
+def test_the_owner_of_a_group_is_checked_again_in_the_recent_block(network: Network, client: Client) -> None:
+    group = make_group(network, *READERS)
+    require_known_owner(client, group, account("//Bob"), account("//Submitter"))  # as an old block had it
+    with pytest.raises(InvalidRequest, match="now belongs to"):
+        list_remaining_workers(client, Allowlist(group, (account("//Solver"),)), account("//Submitter"))
 
 
 @pytest.mark.thorough

@@ -28,6 +28,7 @@ from solvent.ml.submitter.tasks.private_tasks import (
     find_proxies,
     keep_keys,
     list_remaining_workers,
+    prepare_recent_proofs,
     require_public,
 )
 from solvent.ml.submitter.tasks.results import locate_end
@@ -134,6 +135,8 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
             base_url, base_roots = _find_base_model(bundle, spec, state)
             options = replace(options, base_url=base_url)
             hosted_roots |= base_roots
+        if allowlist is not None:
+            prepare_recent_proofs(client, sender, secret_key, allowlist)
         submission = _upload(client, secret_key, bundle, spec, state, allowlist, hosted_roots)
 
         # This is the call that pays the escrow.
@@ -348,7 +351,7 @@ def _upload_private(
 
     # The task's keys go on chain, encrypted for each reader and for the submitter itself.
     submitter = account_of(secret_key)
-    workers = list_remaining_workers(client, allowlist)
+    workers = list_remaining_workers(client, allowlist, submitter)
     proxies = find_proxies(client, workers)
     proxies[submitter] = public_key(secret_key) if isinstance(secret_key, ProxySeed) else None
     encrypted_keys = seal_keys(allowlist.keys, (submitter, *workers), proxies)

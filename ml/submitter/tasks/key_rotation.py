@@ -21,7 +21,7 @@ from solvent.ml.submitter.tasks.private_tasks import (
     read_group,
     require_readers,
 )
-from solvent.proven import read_proven, require_proven
+from solvent.proven import measure_clock, read_proven, require_proven
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import caps, groups, proofs, tasks, workers
@@ -53,6 +53,7 @@ def change_keys(
     client: Client, secret_key: bytes, task_id: bytes, without: Collection[bytes], sender: Sender | None = None
 ) -> int:
     """Rotate a task's key without some workers and those that left its group; return how many workers remain."""
+    measure_clock(client, sender or client, secret_key)
     readers = _require_own_readers(client, account_of(secret_key), task_id)
     accounts = [key.account for key in readers.keys]
     for account in without:
@@ -78,6 +79,7 @@ def rescue_task(client: Client, secret_key: bytes, task_id: bytes, sender: Sende
         return
     problem = f"Private task 0x{task_id.hex()} has the untagged key of an older release, which workers decline"
     try:
+        measure_clock(client, sender or client, secret_key)
         leavers = {leaver for leaver in find_leavers(client, readers) if not is_audited_by(client, task_id, [leaver])}
         _rotate(client, sender or client, secret_key, task_id, leavers)
     except SolventError as error:  # workers that have accepted the task still finish it
@@ -155,7 +157,7 @@ def _try_rotation(
 
 def find_exposed(client: Client, group: str, submitter: bytes) -> Iterator[tuple[bytes, set[bytes]]]:
     """Yield a submitter's open tasks for a group that some but not all readers have left, with those readers."""
-    record = read_group(client, group)
+    record = read_group(client, group, may_be_old=True)  # a rotation reads it again
     for task_id, readers in client.items(groups.READERS):
         if readers.group != group or readers.submitter != submitter:
             continue

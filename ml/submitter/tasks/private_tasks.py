@@ -16,13 +16,14 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
 from solvent.errors import UnknownNetwork
+from solvent.extrinsics.sending import Sender
 from solvent.keys import account_of
 from solvent.ml import training
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.tasks.group_owners import require_known_owner
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.training.atomic_files import PRIVATE, write_atomically
-from solvent.proven import read_proven
+from solvent.proven import measure_clock, read_proven
 from solvent.proxies import get_worker_key
 from solvent.runtime.crypto import KeyFormatError, from_ss58, to_ss58
 from solvent.runtime.pallets import caps, groups, system, workers
@@ -55,9 +56,9 @@ def get_group_name(named: Sequence[str]) -> str:
     return ""
 
 
-def read_group(client: Client, name: str) -> groups.Group | None:
-    """Return a group, with a proof."""
-    group: groups.Group | None = read_proven(client, groups.GROUPS, [name])[0]
+def read_group(client: Client, name: str, may_be_old: bool = False) -> groups.Group | None:
+    """Return a group, with a proof. One that ``may_be_old`` must not decide who gets a key."""
+    group: groups.Group | None = read_proven(client, groups.GROUPS, [name], lambda _: may_be_old)[0]
     return group
 
 
@@ -69,8 +70,8 @@ def resolve_allowlist(client: Client, named: Sequence[str], submitter: bytes = b
         raise InvalidRequest(f"`readers` needs runtime version {PRIVATE_SINCE}; this network runs an older one")
     group_name = get_group_name(named)
     if group_name:
-        # An estimate has no submitter, and encrypts nothing.
-        group = read_group(client, group_name) if submitter else client.read(groups.GROUPS, group_name)
+        # An estimate has no submitter, and encrypts nothing. `list_remaining_workers` drops former members.
+        group = read_group(client, group_name, may_be_old=True) if submitter else client.read(groups.GROUPS, group_name)
         if group is None:
             raise InvalidRequest(f"`readers` is {group_name!r}, and the chain has no group of that name")
         if submitter:
@@ -87,11 +88,20 @@ def resolve_allowlist(client: Client, named: Sequence[str], submitter: bytes = b
     return Allowlist(group_name, accounts)
 
 
-def list_remaining_workers(client: Client, allowlist: Allowlist) -> tuple[bytes, ...]:
+def prepare_recent_proofs(client: Client, sender: Sender, secret_key: bytes, allowlist: Allowlist) -> None:
+    """Measure this machine's clock if the chain, and not only the user's list, decides who gets a task's key."""
+    proxies = (get_worker_key(client.read(caps.PROXIES, account) or ()) for account in allowlist.accounts)
+    if allowlist.group or any(proxies):
+        measure_clock(client, sender, secret_key)
+
+
+def list_remaining_workers(client: Client, allowlist: Allowlist, submitter: bytes) -> tuple[bytes, ...]:
     """Return the allowlisted workers that are still in their group. Raises `InvalidRequest` if none is."""
     if not allowlist.group:
         return allowlist.accounts
     group = read_group(client, allowlist.group)
+    if group is not None:  # a former member may have taken the name of a deleted group
+        require_known_owner(client, allowlist.group, group.owner, submitter)
     members = group.members if group is not None else ()
     remaining = tuple(account for account in allowlist.accounts if account in members)
     if not remaining:
@@ -102,7 +112,7 @@ def list_remaining_workers(client: Client, allowlist: Allowlist) -> tuple[bytes,
 def find_proxies(client: Client, accounts: Sequence[bytes]) -> dict[bytes, bytes | None]:
     """Return the readers' proven worker proxies, which get the task's keys too. An unknown network proves none."""
     try:
-        proxies = read_proven(client, caps.PROXIES, accounts)
+        proxies = read_proven(client, caps.PROXIES, accounts, lambda listed: get_worker_key(listed or ()) is None)
     except UnknownNetwork:  # the user was warned, and has named the accounts themselves
         return {}
     return {account: get_worker_key(listed or ()) for account, listed in zip(accounts, proxies, strict=True)}
@@ -206,7 +216,7 @@ def restore_keys(client: Client, secret_key: bytes, task_id: bytes) -> Keys:
     """Recover a task's keys from the chain, and store them locally. Raises `SolventError`."""
     from solvent.ml.privacy.keys import open_keys
 
-    readers = require_readers(client, task_id)
+    readers = require_readers(client, task_id, may_be_old=True)  # nothing is encrypted for them
     keys = open_keys(readers, secret_key)
     # Whoever sees a spec first can take its id. An interrupted submission would then encrypt with that account's keys.
     if readers.submitter != account_of(secret_key) and has_kept_keys(task_id) and keys[0] not in kept_keys(task_id):
@@ -214,8 +224,18 @@ def restore_keys(client: Client, secret_key: bytes, task_id: bytes) -> Keys:
             f"task 0x{task_id.hex()} of {to_ss58(readers.submitter)} has other keys than "
             f"{keys_folder() / task_id.hex()}: that account took the id of your task, or the file is damaged"
         )
-    keep_keys(task_id, keys)
+    if not _has_later_keys(task_id, keys):
+        keep_keys(task_id, keys)
     return keys
+
+
+def _has_later_keys(task_id: bytes, keys: Keys) -> bool:
+    """Return whether the stored keys continue these, which may be from a block before the last rotation."""
+    try:
+        stored = kept_keys(task_id)
+    except NoResult:
+        return False
+    return len(stored) > len(keys) and stored[: len(keys)] == keys
 
 
 def lacks_newest_key(client: Client, task_id: bytes) -> bool:
@@ -226,9 +246,9 @@ def lacks_newest_key(client: Client, task_id: bytes) -> bool:
     return readers is not None and readers.publics[-1] not in public_keys(kept_keys(task_id))
 
 
-def require_readers(client: Client, task_id: bytes) -> groups.Readers:
+def require_readers(client: Client, task_id: bytes, may_be_old: bool = False) -> groups.Readers:
     """Return a task's readers and their encrypted keys, with a proof. Raises `InvalidRequest` if it is public."""
-    readers: groups.Readers | None = read_proven(client, groups.READERS, [task_id])[0]
+    readers: groups.Readers | None = read_proven(client, groups.READERS, [task_id], lambda _: may_be_old)[0]
     if readers is None:
         raise InvalidRequest(f"task 0x{task_id.hex()} has no keys: everybody can read it")
     return readers
