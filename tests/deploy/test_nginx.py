@@ -87,6 +87,7 @@ def test_a_client_trusts_the_systems_authorities_unless_a_variable_names_others(
     monkeypatch.setenv("SSL_CERT_FILE", certifi.where())
     with pytest.raises(NodeUnreachable, match="CERTIFICATE_VERIFY_FAILED"):
         call_and_subscribe()
+    public.subscribe("chain_subscribeNewHeads").close()  # each subscription builds a context, with the system's store
 
 
 def test_a_client_trusts_the_authorities_of_both_variables(
