@@ -39,7 +39,11 @@ x-worker: &worker
   <<: *running
   image: ${COMPOSE_PROJECT_NAME}-worker
   build: {context: ., target: worker}
-  environment: {<<: *environment, SOLVENT_URL: "http://node:9944"}
+  environment:
+    <<: *environment
+    SOLVENT_URL: "http://node:9944"
+    SOLVENT_GENESIS: "${SOLVENT_GENESIS:-}"
+    SOLVENT_CHECKPOINT: "${SOLVENT_CHECKPOINT:-}"
 
 services:
   node:

@@ -32,7 +32,11 @@ x-node: &node
 x-worker: &worker
   <<: *service
   image: ${COMPOSE_PROJECT_NAME}-worker
-  environment: {<<: *environment, SOLVENT_URL: "http://rpc:9944"}
+  environment:
+    <<: *environment
+    SOLVENT_URL: "http://rpc:9944"
+    SOLVENT_GENESIS: "${SOLVENT_GENESIS:-}"
+    SOLVENT_CHECKPOINT: "${SOLVENT_CHECKPOINT:-}"
   depends_on: # Compose stops in the reverse order, and a worker needs another block to leave the draw
     validator-1: {condition: service_started}
     validator-2: {condition: service_started}

@@ -113,6 +113,14 @@ def test_a_variable_limits_the_relay_of_every_node(files: str, tmp_path: Path) -
         assert services[name]["environment"].items() >= {"SOLVENT_RELAY_BANDWIDTH": "1MB", "TMPDIR": "/data"}.items()
 
 
+@pytest.mark.parametrize("files", [FOUNDER, JOINER])
+def test_workers_and_the_cli_get_the_hashes_from_which_proofs_start(files: str, tmp_path: Path) -> None:
+    hashes = {"SOLVENT_GENESIS": "0x" + "11" * 32, "SOLVENT_CHECKPOINT": "0x" + "22" * 32}
+    services = load_project(files, tmp_path, **hashes)["services"]
+    for name in ("solver", "verifier", "cli", "solver-gpu" if files == JOINER else "whistleblower"):
+        assert services[name]["environment"].items() >= hashes.items()
+
+
 @pytest.mark.parametrize("mode", ["", "full"])
 def test_a_variable_chooses_the_sync_mode_of_a_joiner(mode: str, tmp_path: Path) -> None:
     services = load_project(JOINER, tmp_path, SOLVENT_SYNC=mode)["services"]
