@@ -143,7 +143,9 @@ def _with_one_author(parameters: Any) -> Any:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("lie", ["forged", "no proof", "no finality", "other genesis file"])
-def test_nothing_is_sent_without_a_valid_proof(liar: LyingNode, client: Client, tmp_path: Path, lie: str) -> None:
+def test_nothing_is_sent_without_a_valid_proof(
+    liar: LyingNode, client: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lie: str
+) -> None:
     liar.claim(caps.PROXIES, FALSE_PROXY, account("//Verifier"))
     liar.forges_proofs = lie == "forged"
     liar.results = {
@@ -151,7 +153,8 @@ def test_nothing_is_sent_without_a_valid_proof(liar: LyingNode, client: Client, 
         "no finality": {"grandpa_proveAuthorities": {"steps": [], "complete": True}},
         "other genesis file": {"chain_getGenesis": development_genesis()},
     }.get(lie, {})
-    with pytest.raises(BadAnswer):
+    monkeypatch.setattr(proven, "FINALITY_SECONDS", 0.0)
+    with pytest.raises(NotFinalized if lie == "no finality" else BadAnswer):
         submit(client, tmp_path)
     assert not liar.extrinsics
 
@@ -279,8 +282,9 @@ def test_the_default_account_submits_no_private_task_on_the_nodes_word(
 def test_a_public_task_needs_no_proof_but_the_network_is_remembered(
     liar: LyingNode, client: Client, tmp_path: Path
 ) -> None:
+    liar.results["chain_getGenesis"] = None
     submit(client, tmp_path, readers=[])
-    assert not {"state_getReadProof", "chain_getGenesis", "grandpa_proveAuthorities"} & set(liar.front.methods)
+    assert not {"state_getReadProof", "grandpa_proveAuthorities"} & set(liar.front.methods)
     assert list(recall_networks([client.url]).values()) == [KnownNetwork(client.genesis_hash())]
 
 
@@ -317,13 +321,12 @@ def test_another_genesis_warns_and_decides_about_no_key(
 
 
 @pytest.mark.thorough
-def test_the_validators_of_a_network_with_known_keys_are_not_remembered(
-    client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It can then start again from its genesis, as after ``docker compose down --volumes``."""
+def test_a_network_with_known_keys_is_not_remembered(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It can then be founded again, with any genesis, as after ``docker compose down --volumes``."""
     monkeypatch.setattr(proven, "has_known_keys", lambda _: True)
+    proven.note_network(client)
     assert proven.read_proven(client, groups.GROUPS, ["none"]) == [None]
-    assert list(recall_networks([client.url]).values()) == [KnownNetwork(client.genesis_hash())]
+    assert recall_networks([client.url]) == {}
 
 
 @pytest.mark.thorough
