@@ -424,7 +424,7 @@ def warn_of_pools(lineage: Iterable[SettledTask]) -> Iterator[str]:
         if task.drawn.waited_out:
             yield (
                 f"Task {show_hash(task.id[:8])} required a pool with {show_amount(task.drawn.required, 'up')} of "
-                "verifier stake. It waited in vain, and was then audited by the verifiers that were there."
+                "verifier stake. Less was available, and it was audited by the verifiers that were there."
             )
 
 
