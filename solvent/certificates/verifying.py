@@ -274,7 +274,7 @@ def _verify_files(
         missing = _verify_companions(folder, model_format)
     with examining(TRAINING):
         scalars = _read_scalars(folder, certified)
-    weights = verify_weights(path, certified)
+    weights = verify_weights(path, certified, model_format)
     if not is_small:
         _validate_digest(folder, path.name, subjects)
     evaluations = list_statements(entries)

@@ -156,11 +156,14 @@ def _is_known(model_format: ModelFormat, certified: Certified) -> bool:
     return model_format != PLAIN or None not in _list_init_programs(certified)
 
 
-def verify_weights(path: Path, certified: Certified) -> Weights:
-    """Prove the tensors of a model file, and of its modules, into the settled root. Raises `InvalidCertificate`."""
+def verify_weights(path: Path, certified: Certified, model_format: ModelFormat | None = None) -> Weights:
+    """Prove the tensors of a model file, and of its modules, into the settled root. Raises `InvalidCertificate`.
+
+    :param model_format: The result of `read_file_format`, if known. Finding it can decode every init program.
+    """
     metadata, stored = _read_header(path)
     state = _verify_state(path.name, metadata, certified)
-    model_format = _find_format(path, certified, state)
+    model_format = model_format or _find_format(path, certified, state)
     whole = name_model(state)
     saved = model_format.select_saved(whole)
     settled = {name: state[source] for name, source in saved.items()}
