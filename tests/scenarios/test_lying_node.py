@@ -17,6 +17,8 @@ from solvent.client import Client
 from solvent.errors import BadAnswer, NotFinalized, StaleHead, UnknownNetwork
 from solvent.known_networks import KnownNetwork, locate_record, recall_networks, remember_network
 from solvent.ml.privacy.keys import public_keys, seal_keys, tag_key
+from solvent.ml.submitter.accounting.budget import Budget
+from solvent.ml.submitter.accounting.payment_record import TaskSender
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.outputs.delivery import Delivery
@@ -196,6 +198,21 @@ def test_one_remark_makes_up_for_a_clock_that_is_ahead(
     set_clock_ahead(monkeypatch, 661)  # a minute passes, in which the node shows no block
     with pytest.raises(StaleHead):
         proven.read_proven(client, groups.GROUPS, [group])
+
+
+@pytest.mark.thorough
+def test_a_run_counts_the_remarks_fee_but_not_as_its_tasks_payment(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    journal: Any = SimpleNamespace(
+        account=account("//Submitter"), entries=[], pending=[], fees=0, covers_fees=True, limit=TOKEN
+    )
+    entry: Any = SimpleNamespace(task=bytes(32), paying_call=None, sent_at=None)
+    budget = Budget(client, journal, lambda: None)
+    set_clock_ahead(monkeypatch, 600)
+    proven.measure_clock(client, TaskSender(client, budget, entry, lambda: None), SUBMITTER)
+    assert journal.fees > 0
+    assert (entry.paying_call, entry.sent_at) == (None, None)
 
 
 @pytest.mark.thorough

@@ -19,6 +19,8 @@ import torch
 import solvent
 from solvent import Run
 from solvent.certificates import InvalidCertificate, NotChecked, verify_folder
+from solvent.certificates.validation import ProgramBudget
+from solvent.certificates.verifying import verify_unanchored
 from solvent.ml.certificates import shown_rows
 from solvent.ml.certificates.start_tensors import HashedState
 from solvent.ml.submitter.tasks import task_files
@@ -221,6 +223,15 @@ def test_the_task_of_a_score_is_validated_too(scored: Path, notebook: Notebook, 
     chain.change_spec(checkpoint_interval=0)
     with pytest.raises(InvalidCertificate, match=r"evaluations/.* a checkpoint every 0 steps"):
         verify_folder(folder, chain.publish())
+
+
+@pytest.mark.thorough
+def test_scores_share_the_certificates_budget_for_programs(scored: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    budgets: list[ProgramBudget] = []
+    monkeypatch.setattr(ProgramBudget, "check", lambda budget, _: budgets.append(budget))
+    verified = verify_unanchored(scored)
+    assert len(budgets) == len(verified.certified.programs) + len(verified.scores[0].certified.programs)
+    assert len(set(budgets)) == 1
 
 
 def add_endless_matmul(chain: OwnChain, field: str) -> None:
