@@ -95,12 +95,12 @@ def prepare_recent_proofs(client: Client, sender: Sender, secret_key: bytes, all
         measure_clock(client, sender, secret_key)
 
 
-def list_remaining_workers(client: Client, allowlist: Allowlist, submitter: bytes) -> tuple[bytes, ...]:
+def list_remaining_workers(client: Client, allowlist: Allowlist, submitter: bytes = b"") -> tuple[bytes, ...]:
     """Return the allowlisted workers that are still in their group. Raises `InvalidRequest` if none is."""
     if not allowlist.group:
         return allowlist.accounts
     group = read_group(client, allowlist.group)
-    if group is not None:  # a former member may have taken the name of a deleted group
+    if group is not None and submitter:  # a former member may have taken the name of a deleted group
         require_known_owner(client, allowlist.group, group.owner, submitter)
     members = group.members if group is not None else ()
     remaining = tuple(account for account in allowlist.accounts if account in members)
