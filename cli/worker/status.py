@@ -37,7 +37,11 @@ def read_eligibilities(client: Client, account: bytes) -> list[Eligibility]:
             rules = known.rules if known else system.FIRST_RULES
             terms, paused = (client.read(item, (account, role)) for item in (workers.TERMS, workers.PAUSED))
             is_paused = paused is not None
-            eligibilities.append(Eligibility(worker, rules, leaving, network, clock, terms, is_paused, runtime_version))
+            lease = client.read(workers.LEASES, (account, role))
+            is_lapsed = lease is not None and lease.has_lapsed
+            eligibilities.append(
+                Eligibility(worker, rules, leaving, network, clock, terms, is_paused, runtime_version, is_lapsed)
+            )
     return eligibilities
 
 

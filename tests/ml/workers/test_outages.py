@@ -84,9 +84,9 @@ class ProxiedSolver:
             self.direct.submit_and_wait(ALICE, "system", system.Remark(b""))
         raise AssertionError("it did not happen in 500 blocks")
 
-    def assign(self, salt: int) -> bytes:
+    def assign(self, salt: int, **terms: int) -> bytes:
         tiny = tiny_task()
-        spec = replace(tiny.spec, salt=bytes([salt]) * len(tiny.spec.salt or b" "))
+        spec = replace(tiny.spec, salt=bytes([salt]) * len(tiny.spec.salt or b" "), **terms)
         for blob in (tiny.data_blob, tiny.scalars_blob):
             self.direct.put_blob(blob, ALICE)
         call = tasks.Submit(encode(spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
@@ -420,3 +420,27 @@ def test_a_renewal_and_a_return_do_not_wait_behind_calls_that_find_no_block_spac
     assert proxied.session.metrics.calls == {("workers.SetAsk" if has_lapsed else "workers.Renew", True): 1}
     assert proxied.session.metrics.fees == 0
     assert proxied.direct.read(workers.LEASES, key).block > first.block
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+@pytest.mark.parametrize("proxied", [{"verdict_blocks": 20}], indirect=True)
+def test_a_solver_that_was_replaced_while_it_was_off_reports_why(
+    proxied: ProxiedSolver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    grant_short_leases(monkeypatch, blocks=60)
+    proxied.session.call("workers", workers.Renew(workers.SOLVER))
+    task = proxied.assign(1, training_blocks=450)
+    proxied.accept(task)
+    proxied.monitor.look_for_fines()
+    proxied.monitor.look()
+    for call in (workers.Register(workers.SOLVER, OFFER.bond, 1, 1), workers.Declare(workers.SOLVER, 2)):
+        assert proxied.direct.submit_and_wait(derive_seed("//Bob"), "workers", call).ok
+    proxied.until(lambda: proxied.direct.read(tasks.TASKS, task).slashes)
+    (role,) = status_document(proxied.direct, public_key(SOLVER))["roles"]
+    assert "has lapsed" in role["obstacle"]
+
+    proxied.start()
+    proxied.turn()
+    proxied.monitor.look_for_fines()
+    assert list(proxied.metrics("solvent_worker_fined_units")) == [("fell silent", "not_running")]
