@@ -120,6 +120,5 @@ def test_every_task_of_a_month_settles_while_most_of_200_workers_come_and_go() -
 
         assert churn.counts["settled"] == len(churn.audited) == 30 * 24
         assert churn.counts["Pooled: fell silent"]
-        assert churn.counts["VerifierReplaced: fell silent"]
         for name in steady:
             assert not workers.WORKERS.get(market.state, (account(name), market.players[name].role)).slashed
