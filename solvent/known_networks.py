@@ -1,8 +1,7 @@
 """Remembering which voting network answers at a URL, as SSH remembers a host's key.
 
 A node could escape every proof by naming another genesis, such as a development chain's. So the user's genesis hash
-counts, or else the first that this machine saw at the URL. Development chains, and networks that were founded with a
-publicly known validator key, are not remembered: their nodes are trusted.
+counts, or else the first that this machine saw at the URL. Development chains are not remembered: they prove nothing.
 """
 
 from __future__ import annotations

@@ -286,15 +286,8 @@ class Prover:
         """Record the genesis, unless that was done."""
         if self._saved is None:
             self._saved = KnownNetwork(self._client.genesis_hash())
-            if not self._recall() and not self._has_known_keys():
+            if not self._recall():
                 remember_network(self._client.active_url, self._saved)
-
-    def _has_known_keys(self) -> bool:
-        """Such a network is for trying things out, and is often founded again. Its node is trusted in any case."""
-        try:
-            return has_known_keys(self.light._first_state())
-        except SolventError:  # a node that withholds the genesis file is held to its hash
-            return False
 
     def prove(
         self,
@@ -351,7 +344,8 @@ class Prover:
         if trusted is None or (saved is not None and saved.set_id == trusted.set_id):
             return
         self._saved = KnownNetwork(self.light.genesis_hash, trusted, read_given_hash(CHECKPOINT_VARIABLE))
-        if not self._has_known_keys():
+        # A network with known keys is for trying things out, and is often started again from the same genesis.
+        if not has_known_keys(self.light._first_state()):
             remember_network(self._client.active_url, self._saved)
 
     def _read_at(

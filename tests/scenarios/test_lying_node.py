@@ -299,9 +299,8 @@ def test_the_default_account_submits_no_private_task_on_the_nodes_word(
 def test_a_public_task_needs_no_proof_but_the_network_is_remembered(
     liar: LyingNode, client: Client, tmp_path: Path
 ) -> None:
-    liar.results["chain_getGenesis"] = None
     submit(client, tmp_path, readers=[])
-    assert not {"state_getReadProof", "grandpa_proveAuthorities"} & set(liar.front.methods)
+    assert not {"state_getReadProof", "chain_getGenesis", "grandpa_proveAuthorities"} & set(liar.front.methods)
     assert list(recall_networks([client.url]).values()) == [KnownNetwork(client.genesis_hash())]
 
 
@@ -338,12 +337,13 @@ def test_another_genesis_warns_and_decides_about_no_key(
 
 
 @pytest.mark.thorough
-def test_a_network_with_known_keys_is_not_remembered(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It can then be founded again, with any genesis, as after ``docker compose down --volumes``."""
+def test_the_validators_of_a_network_with_known_keys_are_not_remembered(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It can then start again from its genesis, as after ``docker compose down --volumes``."""
     monkeypatch.setattr(proven, "has_known_keys", lambda _: True)
-    proven.note_network(client)
     assert proven.read_proven(client, groups.GROUPS, ["none"]) == [None]
-    assert recall_networks([client.url]) == {}
+    assert list(recall_networks([client.url]).values()) == [KnownNetwork(client.genesis_hash())]
 
 
 @pytest.mark.thorough
