@@ -77,6 +77,7 @@ from solvent.formats.model_format import (
 )
 from solvent.runtime.block import header_hash
 from solvent.runtime.commitments import tensor_root
+from solvent.runtime.errors import ProgramError
 from solvent.runtime.known_answers import WrongLibrary
 
 FIRST_MODULE = re.compile(r"(model\.)?0\.(auto_)?model\.")
@@ -172,7 +173,7 @@ def verify_folder(
     checkpoint = read_hash(checkpoint, "checkpoint")
     now = time.time() if now is None else now
     names = [allow] if isinstance(allow, str) else allow
-    with _excusing_machine():
+    with _excusing_machine(), _refuting_programs():
         statement = _read_statement(folder)
         validate_origin(statement.evidence, genesis, checkpoint, client)
         budget = ProgramBudget()
@@ -226,6 +227,15 @@ def _excusing_machine() -> Iterator[None]:
         raise NotChecked("this machine ran out of memory") from None
     except WrongLibrary as error:
         raise NotChecked(str(error)) from None
+
+
+@contextmanager
+def _refuting_programs() -> Iterator[None]:
+    """Raise `InvalidCertificate` for a malformed program. One beyond the `ProgramBudget` fails only when it is read."""
+    try:
+        yield
+    except ProgramError as error:
+        raise InvalidCertificate(f"a program in the certificate is malformed: {quote(str(error))}") from None
 
 
 def find_weights_file(folder: Path) -> Path:

@@ -71,6 +71,14 @@ def test_a_program_beyond_the_budget_is_checked_only_before_a_replay(chain: OwnC
         plan_all(certified)
 
 
+@pytest.mark.thorough
+def test_a_program_beyond_the_budget_that_cannot_be_decoded_fails_the_folder(chain: OwnChain) -> None:
+    costly = build_costly_init()
+    add_ancestors(chain, [costly, replace(costly, metrics=None), START])
+    with pytest.raises(InvalidCertificate, match="not a program"):
+        verify_folder(chain.folder, chain.publish())
+
+
 def use_init(init: Program) -> Callable[[OwnChain], None]:
     return lambda chain: add_ancestors(chain, [init])
 
