@@ -61,6 +61,7 @@ from solvent.ml.submitter.engine.settlement import InterimProofs, check_interim_
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, PartFailed
 from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskReplaced
 from solvent.ml.submitter.matching.detection_guarantee import Guarantee, log_warnings
+from solvent.ml.submitter.matching.missing_workers import find_shortage
 from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Finished, Job, Plan, Round, Rule, Single
 from solvent.ml.submitter.pricing.proxy_fees import read_spendable
@@ -492,10 +493,10 @@ class Run:
     def retry(self) -> None:
         """Mark the current round's failed, expired, cancelled or pruned tasks for resubmission. Raises `RunBusy`.
 
-        If one has expired, the workers that it waited for may be gone, so the run continues with today's workers, and
-        logs what they guarantee.
+        If one has expired, or was cancelled and lacks the workers that it requires, those may be gone for good. So the
+        run continues with today's workers, and logs what they guarantee.
         """
-        has_expired = False
+        cause = ""
         with self.editing() as journal:
             for entry in journal.current_entries.values():
                 task = self.client.read(tasks.TASKS, entry.task)
@@ -505,11 +506,13 @@ class Run:
                 if task.status in tasks.OVER and task.status not in PROVEN:
                     entry.is_dropped = True
                 if task.status == tasks.TaskStatus.EXPIRED:
-                    has_expired = True
-            if has_expired:
+                    cause = "A task has expired"
+                elif task.status == tasks.TaskStatus.CANCELLED and find_shortage(self.client, entry.task, task):
+                    cause = "A cancelled task lacks the workers that it required"
+            if cause:
                 self._price_for_current_workers(self.builder.worker_snapshot.may_split)
-        if has_expired:
-            log_new_estimate("A task has expired", patiently(self.client, self._list_guarantees))
+        if cause:
+            log_new_estimate(cause, patiently(self.client, self._list_guarantees))
 
     def _price_for_current_workers(self, may_split: bool = True) -> None:
         """Store today's workers with the run, so that every later round and process sizes its audits for the same."""

@@ -101,6 +101,26 @@ def test_a_task_expires_without_the_pool_of_its_run_and_a_retry_states_the_new_o
     assert client.read(tasks.REQUIREMENTS, reopen(run).result().name).pool_stake == BOND
 
 
+@pytest.mark.thorough(except_cases=["too few"])
+@pytest.mark.parametrize("leaving", [OTHERS, OTHERS[:1]], ids=["too few", "enough"])
+def test_a_cancelled_task_gets_todays_pool_only_if_it_would_wait_again(
+    stage: ReadyStage, client: Any, bundle: Bundle, logged: list[str], leaving: tuple[str, ...]
+) -> None:
+    for name in OTHERS:
+        stage.market.verifier(name).turn()
+    run = start(client, bundle)
+    required = run.quote.guarantees[0].requirements.pool_stake
+    stage.market.leave(*leaving)
+    (task,) = run.submit_round()
+    assert client.wait(client.submit(secret_key_of(SUBMITTER), "tasks", tasks.Cancel(task))).ok
+
+    reopen(run).retry()
+    (task,) = reopen(run).submit_round()
+    has_too_few = leaving == OTHERS
+    assert client.read(tasks.REQUIREMENTS, task).pool_stake == (BOND if has_too_few else required)
+    assert any("this replaces the estimate" in line for line in logged) == has_too_few
+
+
 def test_a_run_of_a_release_is_not_split_beyond_its_budget(stage: ReadyStage, client: Any, bundle: Bundle) -> None:
     run = start(client, bundle, add_small_verifiers(stage, client, bundle))
     assert reopen(run).quote.rounds[0][0].offer.spec.verifiers == 2
