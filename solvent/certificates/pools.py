@@ -66,8 +66,8 @@ def describe_replaced(replaced: int) -> str:
     """Say that so many verifiers of a proof were replaced, and why that matters."""
     verifiers = "1 verifier that was" if replaced == 1 else f"{replaced:,} verifiers that were"
     return (
-        f"{verifiers} drawn declined, missed a deadline or lost a dispute. Each such draw is repeated, so colluding "
-        "verifiers had a better chance than their share of the pool's stake."
+        f"{verifiers} drawn declined, fell silent, missed a deadline or lost a dispute. Each such draw is repeated, so "
+        "colluding verifiers had a better chance than their share of the pool's stake."
     )
 
 

@@ -77,7 +77,7 @@ class SettledTask:
     :ivar base_url: The published weights that its submitter named as its base model; empty for none.
     :ivar drawn: The narrowest pool that a verifier of it was drawn from. It is None for a draw before runtime version
         5, and if the certificate leaves it out.
-    :ivar replaced: How many drawn verifiers declined, missed a deadline or were refuted; 0 if that is unknown.
+    :ivar replaced: How many drawn verifiers declined, fell silent, missed a deadline or were refuted; 0 if unknown.
     :ivar matches_record: Whether ``checkpoints``, ``replays`` and ``stake`` are those that ``record`` is the hash of.
     """
 
