@@ -10,6 +10,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Sent
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.cli.worker.metrics import WorkerCollector
 from solvent.runtime.codec import replace as change
 from solvent.runtime.pallets import balances, caps, proofs, system, tasks, workers
@@ -193,3 +194,30 @@ def test_workers_that_were_switched_off_hold_up_no_task(away: int, seeds: int) -
                 task_id = submit_with_floor(twin)
                 assert not twin.run_to_status(task_id, "settled", blocks=15 * MINUTE).slashes
                 assert [audit.status for audit in proofs.AUDITS.get(twin.state, task_id).audits] == ["passed"]
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+@pytest.mark.parametrize("role", workers.ROLES)
+@pytest.mark.parametrize(
+    "terms",
+    [
+        TERMS._replace(readers=(*SOLVERS, *VERIFIERS)),
+        TERMS._replace(mode=tasks.TOLERANT),
+        TERMS._replace(full_audit=True, audits=TERMS.segments),
+    ],
+    ids=["private", "tolerant", "full audit"],
+)
+def test_a_silent_worker_is_replaced_in_other_kinds_of_task(terms: TaskTerms, role: str) -> None:
+    with open_market(SOLVERS, VERIFIERS, gas_per_block=1) as market:
+
+        def list_watched() -> list[bytes]:
+            return [who for (who, _), watch in presence.WATCHES.items(market.state) if watch.role == role]
+
+        task_id = market.submit(SUBMITTER, terms)
+        market.run(lambda: bool(list_watched()))
+        (silent,) = list_watched()
+        market.set_conduct(market.names[silent], offline=True)
+        market.run(lambda: silent in market.slashes(task_id), blocks=21 * MINUTE)
+        assert [slash.account for slash in market.run_to_status(task_id, "settled").slashes] == [silent]
+        assert proofs.AUDITS.get(market.state, task_id).audits[-1].status == "passed"
