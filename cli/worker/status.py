@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
+from solvent.cli.client.presence import show_last_seen
 from solvent.cli.node_warnings import read_indexed_from
 from solvent.cli.output import format_amount, print_table, say, show_amount
 from solvent.cli.worker.obstacles import list_fines, print_fines, print_processes
@@ -51,6 +52,14 @@ def _ask_node(client: Client, account: bytes) -> dict[str, Any]:
         return dict(client.call("workers_standing", to_ss58(account)))
     except RpcFailed:
         return {"roles": [], "today": None, "week": None}
+
+
+def _fetch_presence(client: Client, worker: Worker) -> dict[str, Any]:
+    """Return a worker's ``presence`` and ``lastSeen``. Both are None without a lease, as on earlier runtimes."""
+    has_lease = client.read(workers.LEASES, (worker.account, worker.role)) is not None
+    roles = client.call("workers_get", to_ss58(worker.account))["roles"] if has_lease else []
+    listed: dict[str, Any] = next((role for role in roles if role["role"] == worker.role), {})
+    return {"presence": listed.get("presence"), "lastSeen": listed.get("lastSeen")}
 
 
 def _kept(takings: dict[str, str] | None) -> str | None:
@@ -98,6 +107,7 @@ def status_document(client: Client, account: bytes, processes: Sequence[dict[str
                 "price": str(eligibility.worker.price),
                 "capacity": eligibility.worker.capacity,
                 "paused": eligibility.is_paused,
+                **_fetch_presence(client, eligibility.worker),
                 "maxStake": None if eligibility.maximum_stake is None else str(eligibility.maximum_stake),
                 "privateTasks": eligibility.takes_private,
                 "standing": not eligibility.obstacle(),
@@ -136,8 +146,14 @@ def print_status(document: dict[str, Any]) -> None:
         if not role["privateTasks"]:
             say("It is not drawn for private tasks.")
         say(f"It gets no work: {role['obstacle']}." if role["obstacle"] else "It can be drawn for tasks.")
+        is_silent = role.get("presence") == "silent"
+        if is_silent:
+            say(
+                f"It is silent (last seen: {show_last_seen(role)}), so it can lose its jobs and be fined. "
+                "Start it again, or check that it reaches its node."
+            )
         for job in role["jobs"]:
-            say(f"Working on task {job}.")
+            say(f"Assigned to task {job}." if is_silent else f"Working on task {job}.")
         rows = [[str(count), reason] for reason, count in role["passedBy"].items()]
         if rows and not role["obstacle"]:
             print_table("", [">tasks", "not drawn because"], rows)

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Self, cast
 
 from solvent.bench.market.harness.connection import Connection
+from solvent.errors import RpcFailed
 from solvent.runtime.pallets import system
 from solvent.runtime.state import State
 from tests.rpc.view import View, ask
@@ -66,5 +67,6 @@ class StateNode(Connection):
     def call(self, method: str, *params: Any) -> Any:
         self.called.append(method)
         response = ask(cast(View, self), method, *params)
-        assert "result" in response, response
+        if error := response.get("error"):
+            raise RpcFailed(error["code"], error["message"])
         return response["result"]

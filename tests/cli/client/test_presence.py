@@ -9,11 +9,13 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.client import presence, query, validator
+from solvent.cli.worker import status as worker_status
 from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
-from tests.rpc.absences import ABSENTEE, lose_validator
+from tests.rpc.absences import ABSENTEE, lose_validator, silence_worker
 from tests.rpc.state_node import StateNode
 from tests.runtime.market.presence_market import PresenceMarket
 from tests.runtime.pallets.staking.lottery_network import name
+from tests.support.chain import account
 
 NEW_FIELDS = ("presence", "lastSeen", "absent", "dueBlocks")
 
@@ -44,6 +46,24 @@ def test_all_pages_of_workers_are_listed_with_their_presence(monkeypatch: pytest
     listed = json.loads(run(StateNode(market), query, "workers", "--json"))
     assert sorted(worker["presence"] for worker in listed) == ["active", "active", "lapsed"]
     assert "paused unknown" in run(OlderNode(market), query, "workers")
+
+
+def test_a_workers_status_says_that_it_is_silent_until_it_returns(capsys: pytest.CaptureFixture[str]) -> None:
+    market = PresenceMarket(solvers=2)
+    solver = silence_worker(market, "solver")
+
+    def read_status() -> str:
+        worker_status.print_status(worker_status.status_document(StateNode(market), account(solver)))
+        return capsys.readouterr().out
+
+    silent = read_status()
+    assert "It is silent (last seen: block " in silent
+    assert "Working on" not in silent
+    market.online.append(solver)
+    market.run(2)
+    returned = read_status()
+    assert "silent" not in returned
+    assert "Working on" in returned
 
 
 def test_an_absent_validator_is_shown_in_the_list_and_in_its_status(monkeypatch: pytest.MonkeyPatch) -> None:
