@@ -94,7 +94,7 @@ def _try_each(duties: Iterable[Work], stops_early: bool) -> bool:
 
 
 def do_unless(must_stop: Callable[[], bool], work: Work) -> bool:
-    """Do a replay or a training, and end it at the next step once it ``must_stop``. Return whether anything was done."""
+    """Replay or train, and stop at the next step once it ``must_stop``. Return whether anything was done."""
     if must_stop():
         return False
     try:
