@@ -50,7 +50,8 @@ A development chain makes blocks faster or slower as it needs.
 
 ## Presence
 
-These are the least times of the rules for [workers that go offline](../design/incentives.md#workers-that-go-offline), \
+These are runtime version 7's least times for \
+[workers that go offline](../design/incentives.md#workers-that-go-offline), \
 on all presets but `dev`. No vote changes them.
 
 | what | blocks | time | grows above |
