@@ -34,6 +34,8 @@ def with_fair_limit(market: Market, tiny: TinyTask) -> TinyTask:
 def test_solver_and_verifier_of_a_tiny_task_earn_more_than_their_calls_cost(tmp_path: Path) -> None:
     market = Market(tmp_path)
     people = {"//Verifier1": market.verifier("//Verifier1"), "//Solver1": market.solver("//Solver1")}
+    for worker in people.values():
+        worker.turn()  # it declares its version, which is a cost of registering and not of the job
     before = {suri: worker.session.metrics.fees for suri, worker in people.items()}
     name = market.submit(with_fair_limit(market, tiny_task(audits=1)))
     task = market.run_until(name, "settled")
