@@ -43,12 +43,14 @@ class Attendance:
     """The clock height of its last free renewal."""
     asked: int = NEVER
     """The block of its standing ask; `NEVER` while that is paused."""
+    replaced: int = NEVER
+    """The block in which it last lost a job for silence. Its ask lapses then too."""
     price: int = 0
     is_paused_by_chain: bool = False
     is_lapsed: bool = False
     """Whether the chain has paused its ask for silence alone, and not for a missed acceptance."""
     has_free_ask: bool = False
-    """Whether it has been silent for a whole lease, and the chain has paused its ask."""
+    """Whether the chain has paused its ask, and it has been silent for a whole lease or lost a job for silence."""
 
 
 class PresenceChecks:
@@ -127,7 +129,7 @@ class PresenceChecks:
                 continue
             self.counts["lapsed asks"] += 1
             worker.is_lapsed = True
-            if silence < LEASE_BLOCKS:
+            if silence < LEASE_BLOCKS and worker.replaced != self.market.number:
                 yield Fault(HASTY, f"{role}: its ask", detail=f"it lapses after {silence:,} blocks")
 
     def _judge_call(self, extrinsic: Sent) -> Iterator[Fault]:
@@ -138,7 +140,8 @@ class PresenceChecks:
         key = (account(extrinsic.who), call.role)
         worker = self._workers[key]
         clock = self.market.clock
-        worker.has_free_ask |= worker.is_paused_by_chain and clock - worker.seen >= LEASE_BLOCKS
+        was_away = clock - worker.seen >= LEASE_BLOCKS or worker.replaced != NEVER
+        worker.has_free_ask |= worker.is_paused_by_chain and was_away
         worker.seen = clock
         is_free = extrinsic.fee == 0
         if kind == "Renew":
@@ -206,6 +209,7 @@ class PresenceChecks:
         """Judge the loss of a job before its deadline."""
         who, role = key
         self.counts[f"silent {role}s replaced"] += 1
+        self._workers[key].replaced = self.market.number
         if self._is_honest_and_online(who):
             yield Fault(OUSTED, f"{role}: its job")
         if objection := self._find_objection(task_id, key):

@@ -20,9 +20,10 @@ from solvent.runtime.pallets.proofs.storage import AUDITS, AUDITS_RUN, OPENED, P
 from solvent.runtime.pallets.tasks.candidates import build_dry_run
 from solvent.runtime.pallets.tasks.duties import REPLAY
 from solvent.runtime.pallets.tasks.pool import count_towards_floor
-from solvent.runtime.pallets.workers import presence
+from solvent.runtime.pallets.workers import leases, presence
 from solvent.runtime.pallets.workers.presence import Silence
 from solvent.runtime.state import State
+from solvent.runtime.weights import CALLS
 
 
 class _Replay(NamedTuple):
@@ -53,7 +54,8 @@ def replace_silent_verifiers(ctx: Context) -> None:
             continue
         silence = _find_silence(ctx.state, replay)
         if presence.decide_replacement(ctx.clock, silence, partial(_seek_replacement, ctx, replay)):
-            ctx.consume(weigh_deadline(replay.board))
+            ctx.consume(weigh_deadline(replay.board) + CALLS["workers.lease"])
+            leases.lapse(ctx, check.account, workers.VERIFIER)
             fine_parts = REPLAY.parts(workers.parameters(ctx.state))
             replace_verifier(ctx, check.task, replay.task, replay.board, replay.place, fine_parts, presence.FELL_SILENT)
         else:

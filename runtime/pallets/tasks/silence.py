@@ -15,7 +15,7 @@ from solvent.runtime.pallets import blobs, system, workers
 from solvent.runtime.pallets.tasks.assignment import find_needed_verifiers, find_solvers, on_training_missed
 from solvent.runtime.pallets.tasks.candidates import build_dry_run
 from solvent.runtime.pallets.tasks.storage import PALLET, TASKS, TRAINING, Task
-from solvent.runtime.pallets.workers import presence
+from solvent.runtime.pallets.workers import leases, presence
 from solvent.runtime.pallets.workers.presence import Silence, SilenceCheck
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
@@ -39,7 +39,8 @@ def replace_silent_solvers(ctx: Context) -> None:
             continue
         silence = find_silence(ctx.state, check.task)
         if presence.decide_replacement(ctx.clock, silence, partial(_seek_replacement, ctx, check.task, task)):
-            ctx.consume(CALLS["tasks.deadline"])
+            ctx.consume(CALLS["tasks.deadline"] + CALLS["workers.lease"])
+            leases.lapse(ctx, task.solver, workers.SOLVER)
             on_training_missed(ctx, check.task, task, presence.FELL_SILENT)
         else:
             presence.schedule_check(ctx, SILENCE_CHECKS, check)

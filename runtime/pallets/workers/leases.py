@@ -132,10 +132,18 @@ def expire_leases(ctx: Context) -> None:
             continue
         if ctx.clock < lease.expires:
             _schedule(ctx, check, lease)
-            continue
-        consent.pause(ctx, check.account, check.role)
-        # An ask that a missed acceptance has paused lapses too, but not one that its owner has paused.
-        LEASES.put(state, key, replace(lease, has_lapsed=consent.PAUSED.contains(state, key)))
+        else:
+            lapse(ctx, check.account, check.role)
+
+
+def lapse(ctx: Context, account: bytes, role: str) -> None:
+    """Pause the ask of a worker whose lease has expired, or that loses a job for silence and would miss the next."""
+    key = (account, role)
+    lease = LEASES.get(ctx.state, key)
+    assert lease is not None  # only a worker with a lease can be silent
+    consent.pause(ctx, account, role)
+    # An ask that a missed acceptance has paused lapses too, but not one that its owner has paused.
+    LEASES.put(ctx.state, key, replace(lease, has_lapsed=consent.PAUSED.contains(ctx.state, key)))
 
 
 @PALLET.on_upgrade(7)

@@ -221,3 +221,19 @@ def test_a_silent_worker_is_replaced_in_other_kinds_of_task(terms: TaskTerms, ro
         market.run(lambda: silent in market.slashes(task_id), blocks=21 * MINUTE)
         assert [slash.account for slash in market.run_to_status(task_id, "settled").slashes] == [silent]
         assert proofs.AUDITS.get(market.state, task_id).audits[-1].status == "passed"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("role", workers.ROLES)
+def test_a_replaced_workers_ask_lapses_at_once_and_resumes_for_free(role: str) -> None:
+    with open_market(SOLVERS, VERIFIERS, gas_per_block=1) as market:
+        task_id, name = begin_job(market, role, 5)
+        key = (account(name), role)
+        market.set_conduct(name, offline=True)
+        market.run(lambda: account(name) in market.slashes(task_id), blocks=30 * MINUTE)
+        assert not workers.WORKERS.get(market.state, key).capacity
+        market.set_conduct(name, offline=False)
+        asks = [sent for sent in play(market, 5) if isinstance(sent.call, workers.SetAsk)]
+        assert [(sent.who, sent.fee) for sent in asks] == [(name, 0)]
+        assert workers.WORKERS.get(market.state, key).capacity
+        market.check()
