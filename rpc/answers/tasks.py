@@ -311,12 +311,13 @@ Outlook = Literal["replacement", "no_other", "deadline"]
 
 
 class SilenceJson(TypedDict):
-    """A solver or verifier that should be computing, and is overdue with its renewal. It was last seen at ``since``.
+    """A worker that should accept or compute, and is overdue with its renewal. It was last seen at ``since``.
 
     With the ``outlook`` ``replacement``, it loses the job at clock height ``until``, unless it returns or no other
     worker qualifies by then. Otherwise ``until`` is its deadline: ``no_other`` worker qualifies now, or only the
-    ``deadline`` applies, as in a task's last attempt or during a demand. ``secondsLeft`` assumes that the clock
-    advances once a slot. It is 0 while a replacement waits for the chain's next check."""
+    ``deadline`` applies, as before it has accepted, in a task's last attempt or during a demand. ``secondsLeft``
+    assumes that the clock advances once a slot.
+    It is 0 while a replacement waits for the chain's next check."""
 
     account: AccountJson
     role: Annotated[str, Word(Role)]

@@ -139,7 +139,7 @@ def get_task(node: NodeView, task: bytes) -> TaskDetailJson | None:
 
 @TABLE.method("tasks_silences", task=HASH)
 def get_silences(node: NodeView, task: bytes) -> list[SilenceJson]:
-    """List a task's workers that have fallen silent while they compute, and whether they will be replaced. Only workers
+    """List a task's silent workers that should accept or compute, and whether they will be replaced. Only workers
     of runtime version 7 or later are known to be silent, and none on a chain with one author."""
     return list_silences(node.ledger, node.ledger.state(), task)
 

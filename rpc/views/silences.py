@@ -12,12 +12,15 @@ from solvent.rpc.views.presence import find_last_renewal, render_sighting
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs import silence as verifier_silence
+from solvent.runtime.pallets.proofs.storage import AUDITS_RUN, DRAWN, SEARCHING
 from solvent.runtime.pallets.tasks import silence as solver_silence
+from solvent.runtime.pallets.tasks.storage import ASSIGNED
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.state import State
 
 
 class _SilentJob(NamedTuple):
-    """The job of a silent worker. ``last_call`` is the block of its last recorded call about the task."""
+    """The job of a silent worker. ``last_call`` is the block of its last recorded call, or an earlier one."""
 
     account: bytes
     role: str
@@ -28,8 +31,35 @@ class _SilentJob(NamedTuple):
 
 
 def list_silences(ledger: Ledger, state: State, task_id: bytes) -> list[SilenceJson]:
-    """Render the workers that should be computing for a task, and are silent."""
-    return [_render(ledger, state, job) for job in _find_silent_jobs(state, task_id)]
+    """Render the workers that should accept a task or compute for it, and are silent."""
+    jobs = [*_find_unaccepted_jobs(state, task_id), *_find_silent_jobs(state, task_id)]
+    return [_render(ledger, state, job) for job in jobs]
+
+
+def _find_drawn_workers(state: State, task_id: bytes) -> Iterator[tuple[bytes, str, int]]:
+    """Yield the account, role and deadline of each worker that has yet to accept a task's training or audit."""
+    task = tasks.TASKS.get(state, task_id)
+    if task is not None and task.status == ASSIGNED:
+        yield task.solver, workers.SOLVER, task.deadline
+    board = proofs.AUDITS.get(state, task_id)
+    if board is not None and board.phase in (SEARCHING, AUDITS_RUN):
+        for audit in board.audits:
+            if audit.status == DRAWN:
+                yield audit.verifier, workers.VERIFIER, audit.deadline
+
+
+def _find_unaccepted_jobs(state: State, task_id: bytes) -> Iterator[_SilentJob]:
+    for account, role, deadline in _find_drawn_workers(state, task_id):
+        lease = workers.LEASES.get(state, (account, role))
+        if lease is not None and presence.is_overdue(state, account, role):
+            yield _SilentJob(
+                account=account,
+                role=role,
+                last_call=lease.renewed,  # a lease from the upgrade has only this clock height, and no block
+                deadline=deadline,
+                replaceable_from=None,
+                has_replacement=lambda: False,
+            )
 
 
 def _find_silent_jobs(state: State, task_id: bytes) -> Iterator[_SilentJob]:

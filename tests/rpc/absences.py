@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from solvent.runtime.pallets.staking import presence
+from tests.runtime.market.market import NAMES
 from tests.runtime.market.presence_market import PresenceMarket
 from tests.runtime.pallets.staking.lottery_network import LotteryNetwork
 
@@ -19,6 +20,18 @@ def silence_worker(market: PresenceMarket, role: str = "solver") -> str:
     market.switch_off(name)
     market.run(NOTICED)
     return name
+
+
+def draw_worker(market: PresenceMarket, role: str) -> str:
+    """Run until a worker is drawn, and return its name. It does not accept."""
+    if role == "solver":
+        market.submit_task()
+        assert market.run(50, lambda: market.record.solver)
+        return NAMES[market.record.solver]
+    market.start_training()
+    market.prove()
+    assert market.run(50, lambda: market.audits)
+    return NAMES[market.audits[0].verifier]
 
 
 def lose_validator(monkeypatch: pytest.MonkeyPatch) -> LotteryNetwork:

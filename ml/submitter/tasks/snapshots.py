@@ -24,7 +24,7 @@ from solvent.ml.training.updates import ENDS, find_update_ends
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles import Finding
 from solvent.runtime.pallets.proofs import Board
-from solvent.runtime.pallets.proofs.storage import HEARING, OPENED, SEARCHING, WINDOW
+from solvent.runtime.pallets.proofs.storage import DRAWN, HEARING, OPENED, SEARCHING, WINDOW
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.storage import (
@@ -78,7 +78,7 @@ class Snapshot:
     declines: Declines | None = None
     """The solvers that have declined it, until one accepts."""
     silences: tuple[Silence, ...] = ()
-    """The workers that should be computing and are silent, as a `Watcher` has found."""
+    """The workers that should accept or compute and are silent, as a `Watcher` has found."""
 
     def count_updates(self, steps: int) -> int:
         """Return the number of optimizer updates in the task's first ``steps``."""
@@ -330,20 +330,20 @@ class _Diagnosis(NamedTuple):
 
 
 class _SilenceReport(NamedTuple):
-    """The silent ones among the workers that were ``computing`` for a task at a block."""
+    """The silent ones among the workers that a task ``awaited`` at a block."""
 
     block_number: int
-    computing: tuple[bytes, ...]
+    awaited: tuple[tuple[bytes, str], ...]
     silences: tuple[Silence, ...]
 
 
-def _list_computing(snapshot: Snapshot) -> tuple[bytes, ...]:
-    """Return the accounts that are training or replaying a task."""
-    if snapshot.task.status == TRAINING:
-        return (snapshot.task.solver,)
+def _list_awaited(snapshot: Snapshot) -> tuple[tuple[bytes, str], ...]:
+    """Return the accounts that should accept, train or replay a task, each with the status of its job."""
+    if snapshot.task.status in (ASSIGNED, TRAINING):
+        return ((snapshot.task.solver, snapshot.task.status),)
     if snapshot.over or snapshot.board is None:
         return ()
-    return tuple(audit.verifier for audit in snapshot.board.audits if audit.status == OPENED)
+    return tuple((audit.verifier, audit.status) for audit in snapshot.board.audits if audit.status in (DRAWN, OPENED))
 
 
 class _PollReader(CachingClient):
@@ -357,7 +357,7 @@ class _PollReader(CachingClient):
 class Watcher:
     """Polls tasks, with one or two calls to the node per poll for all of them together. Mutable.
 
-    On a network that replaces silent workers, a task that is being computed costs another call every `SILENCE_BLOCKS`.
+    On a network that replaces silent workers, a task that awaits a worker costs another call every `SILENCE_BLOCKS`.
     """
 
     def __init__(self, client: Client) -> None:
@@ -380,14 +380,14 @@ class Watcher:
         return {task_id: self._add_silences(task_id, snapshot) for task_id, snapshot in snapshots.items()}
 
     def _add_silences(self, task_id: bytes, snapshot: Snapshot | None) -> Snapshot | None:
-        computing = () if snapshot is None else _list_computing(snapshot)
-        if snapshot is None or not computing or not self._can_be_silent():
+        awaited = () if snapshot is None else _list_awaited(snapshot)
+        if snapshot is None or not awaited or not self._can_be_silent():
             self._silence_reports.pop(task_id, None)
             return snapshot
         block_number = self._reader.read(system.NUMBER)
         report = self._silence_reports.get(task_id)
-        if report is None or report.computing != computing or block_number >= report.block_number + SILENCE_BLOCKS:
-            report = _SilenceReport(block_number, computing, fetch_silences(self._reader, task_id))
+        if report is None or report.awaited != awaited or block_number >= report.block_number + SILENCE_BLOCKS:
+            report = _SilenceReport(block_number, awaited, fetch_silences(self._reader, task_id))
             self._silence_reports[task_id] = report
         return replace(snapshot, silences=report.silences)
 

@@ -319,8 +319,8 @@ export interface MethodTypes {
    */
   "tasks_score": { params: [task: string] | { task: string }; result: Score | null };
   /**
-   * List a task's workers that have fallen silent while they compute, and whether they will be replaced. Only workers
-   * of runtime version 7 or later are known to be silent, and none on a chain with one author.
+   * List a task's silent workers that should accept or compute, and whether they will be replaced. Only workers of
+   * runtime version 7 or later are known to be silent, and none on a chain with one author.
    */
   "tasks_silences": { params: [task: string] | { task: string }; result: Array<Silence> };
   /** List a task's events, oldest first: assignments, heartbeats, proofs, audits, disputes and payments. */
@@ -1671,11 +1671,11 @@ export interface Shortage { attempt: string; until: string; stake: string; wante
 export interface SignedBlock { block: BlockBody; justifications: Array<Array<string>> | null }
 
 /**
- * A solver or verifier that should be computing, and is overdue with its renewal. It was last seen at `since`. With
- * the `outlook` `replacement`, it loses the job at clock height `until`, unless it returns or no other worker
- * qualifies by then. Otherwise `until` is its deadline: `no_other` worker qualifies now, or only the `deadline`
- * applies, as in a task's last attempt or during a demand. `secondsLeft` assumes that the clock advances once a slot.
- * It is 0 while a replacement waits for the chain's next check.
+ * A worker that should accept or compute, and is overdue with its renewal. It was last seen at `since`. With the
+ * `outlook` `replacement`, it loses the job at clock height `until`, unless it returns or no other worker qualifies by
+ * then. Otherwise `until` is its deadline: `no_other` worker qualifies now, or only the `deadline` applies, as before
+ * it has accepted, in a task's last attempt or during a demand. `secondsLeft` assumes that the clock advances once a
+ * slot. It is 0 while a replacement waits for the chain's next check.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Silence { account: string; role: string; since: Moment; outlook: "replacement" | "no_other" | "deadline"; until: string; secondsLeft: number }

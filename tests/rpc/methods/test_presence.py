@@ -16,7 +16,7 @@ from solvent.rpc.views.timeline import is_for_silence
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system, tasks, timestamp, workers
 from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
-from tests.rpc.absences import ABSENTEE, NOTICED, lose_validator, silence_worker
+from tests.rpc.absences import ABSENTEE, NOTICED, draw_worker, lose_validator, silence_worker
 from tests.rpc.state_node import StateNode
 from tests.rpc.view import View
 from tests.runtime.market.presence_market import PRICE, PresenceMarket
@@ -96,6 +96,21 @@ def test_a_worker_that_never_renews_is_not_called_silent(runtime: int) -> None:
     assert ask_silences(market) == []
     assert worker["presence"] == "active"
     assert (worker["lastSeen"] is None) == (runtime == 6)
+
+
+@ROLES
+def test_a_drawn_worker_that_is_offline_has_until_its_deadline_to_accept(role: str) -> None:
+    market = PresenceMarket(solvers=2, verifiers=2)
+    name = draw_worker(market, role)
+    assert ask_silences(market) == []
+    market.switch_off(name)
+    market.run(NOTICED)
+    (silence,) = ask_silences(market)
+    assert (silence["account"], silence["role"], silence["outlook"]) == (to_ss58(account(name)), role, "deadline")
+    assert silence["since"] == ask_worker(market, name)["lastSeen"]
+    assert market.run(1_000, lambda: not market.worker(name).jobs)
+    assert 0 <= market.clock - int(silence["until"]) <= 1
+    assert ask_silences(market) == []
 
 
 def test_silence_counts_from_the_last_heartbeat() -> None:

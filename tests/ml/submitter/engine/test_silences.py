@@ -15,7 +15,7 @@ from solvent.ml.submitter.tasks.silences import Silence
 from solvent.ml.submitter.tasks.snapshots import SILENCE_BLOCKS, Snapshot, Watcher
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.times import show_moment
-from tests.rpc.absences import silence_worker
+from tests.rpc.absences import NOTICED, draw_worker, silence_worker
 from tests.rpc.state_node import StateNode
 from tests.runtime.market.presence_market import PresenceMarket
 
@@ -50,6 +50,16 @@ def test_a_silence_is_announced_once_and_shown_until_the_worker_returns(role: st
     market.online.append(name)
     market.run(SILENCE_BLOCKS)
     assert poll(watcher, market).stage == stage
+
+
+@pytest.mark.parametrize("role", ["solver", "verifier"])
+def test_a_worker_that_is_silent_before_it_accepts_is_shown(role: str) -> None:
+    market = PresenceMarket()
+    market.switch_off(draw_worker(market, role))
+    market.run(NOTICED)
+    stage = poll(Watcher(cast(Client, StateNode(market))), market).stage
+    assert stage.startswith(f"{role} silent since block ")
+    assert "it has until its deadline" in stage
 
 
 def test_a_node_without_the_method_is_followed_as_before() -> None:
