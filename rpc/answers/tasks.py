@@ -316,7 +316,7 @@ class SilenceJson(TypedDict):
     With the ``outlook`` ``replacement``, it loses the job at clock height ``until``, unless it returns or no other
     worker qualifies by then. Otherwise ``until`` is its deadline: ``no_other`` worker qualifies now, or only the
     ``deadline`` applies, as before it has accepted, in a task's last attempt or during a demand. ``secondsLeft``
-    assumes that the clock advances once a slot.
+    assumes that the clock advances at the rate of the latest blocks, or once a slot if the node lacks them.
     It is 0 while a replacement waits for the chain's next check."""
 
     account: AccountJson

@@ -55,7 +55,6 @@ from solvent.runtime.pallets.tasks import TaskStatus
 T = TypeVar("T")
 
 TABLE = MethodTable()
-MEAN_BLOCKS = 64
 MAX_MATCHES = 20
 MAX_NAMES_READ = 10
 """Tasks that are looked at for a name's beginning, so that those of hashes have room beside them."""
@@ -85,7 +84,7 @@ def statistics(node: NodeView) -> StatisticsJson:
         "time": blocks.time_at(ledger, ledger.head_number),
         "best": {"number": hex(ledger.head_number), "hash": hex_of(ledger.head)},
         "finalized": {"number": hex(ledger.finalized_number), "hash": hex_of(ledger.finalized)},
-        "blockMilliseconds": _block_milliseconds(node),
+        "blockMilliseconds": blocks.mean_block_milliseconds(node.ledger),
         "issuance": str(balances.ISSUANCE.get(state)),
         "treasury": str(balances.free(state, treasury.ACCOUNT)),
         "hasFaucet": node.faucet is not None,
@@ -129,14 +128,6 @@ def _count(indexes: Indexes | None) -> CountedJson:
         "paid": str(indexes.counter("paid")),
         "slashed": str(indexes.counter("slashed")),
     }
-
-
-def _block_milliseconds(node: NodeView) -> int | None:
-    """Return the mean time between the latest blocks."""
-    last = node.ledger.head_number
-    first = max(last - MEAN_BLOCKS, 1)
-    begin, end = blocks.time_at(node.ledger, first), blocks.time_at(node.ledger, last)
-    return None if begin is None or end is None or last <= first else (end - begin) // (last - first)
 
 
 # --- search

@@ -27,6 +27,8 @@ from solvent.runtime.block import Block, Extrinsic, Slot, decode_extrinsic
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import session, timestamp
 
+MEAN_BLOCKS = 64
+"""Over how many of the latest blocks the block time is averaged."""
 SHOWN_BYTES = 128
 """How much of each byte string is shown in the arguments of listed extrinsics."""
 
@@ -89,6 +91,15 @@ def time_at(ledger: Ledger, number: int) -> int | None:
         hash_ = ledger.hash_at(number)
         block = ledger.block(hash_) if hash_ else None
         return None if block is None else block_time(block.body)
+
+
+def mean_block_milliseconds(ledger: Ledger) -> int | None:
+    """Return the mean time between the latest blocks; None if the node lacks them."""
+    last = ledger.head_number
+    first = max(last - MEAN_BLOCKS, 1)
+    begin = time_at(ledger, first)
+    end = time_at(ledger, last)
+    return None if begin is None or end is None or last <= first else (end - begin) // (last - first)
 
 
 def moment(ledger: Ledger, number: int) -> MomentJson:

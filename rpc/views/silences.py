@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from solvent.chain.ledger import Ledger
 from solvent.rpc.answers.tasks import Outlook, SilenceJson
+from solvent.rpc.views.blocks import mean_block_milliseconds
 from solvent.rpc.views.presence import find_last_renewal, render_sighting
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import proofs, system, tasks, workers
@@ -91,6 +92,7 @@ def _find_silent_jobs(state: State, task_id: bytes) -> Iterator[_SilentJob]:
 def _render(ledger: Ledger, state: State, job: _SilentJob) -> SilenceJson:
     outlook, until = _find_outlook(job)
     blocks_left = max(until - system.CLOCK.get(state), 0)
+    block_milliseconds = mean_block_milliseconds(ledger) or system.parameters(state).block.slot_milliseconds
     last_block = max(find_last_renewal(state, job.account, job.role), job.last_call)
     return {
         "account": to_ss58(job.account),
@@ -98,7 +100,7 @@ def _render(ledger: Ledger, state: State, job: _SilentJob) -> SilenceJson:
         "since": render_sighting(ledger, state, last_block),
         "outlook": outlook,
         "until": str(until),
-        "secondsLeft": blocks_left * system.parameters(state).block.slot_milliseconds // 1000,
+        "secondsLeft": blocks_left * block_milliseconds // 1000,
     }
 
 

@@ -1674,8 +1674,9 @@ export interface SignedBlock { block: BlockBody; justifications: Array<Array<str
  * A worker that should accept or compute, and is overdue with its renewal. It was last seen at `since`. With the
  * `outlook` `replacement`, it loses the job at clock height `until`, unless it returns or no other worker qualifies by
  * then. Otherwise `until` is its deadline: `no_other` worker qualifies now, or only the `deadline` applies, as before
- * it has accepted, in a task's last attempt or during a demand. `secondsLeft` assumes that the clock advances once a
- * slot. It is 0 while a replacement waits for the chain's next check.
+ * it has accepted, in a task's last attempt or during a demand. `secondsLeft` assumes that the clock advances at the
+ * rate of the latest blocks, or once a slot if the node lacks them. It is 0 while a replacement waits for the chain's
+ * next check.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Silence { account: string; role: string; since: Moment; outlook: "replacement" | "no_other" | "deadline"; until: string; secondsLeft: number }

@@ -12,6 +12,7 @@ from solvent.rpc.transport.metrics import NodeCollector
 from solvent.rpc.transport.settings import RpcLimits
 from solvent.rpc.views import blocks
 from solvent.rpc.views import presence as presence_views
+from solvent.rpc.views.silences import list_silences
 from solvent.rpc.views.timeline import is_for_silence
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system, tasks, timestamp, workers
@@ -22,7 +23,7 @@ from tests.rpc.view import View
 from tests.runtime.market.presence_market import PRICE, PresenceMarket
 from tests.runtime.pallets.staking.lottery_network import name as validator_name
 from tests.support.chain import account
-from tests.support.validators import Authorities
+from tests.support.validators import FIRST_SLOT, Authorities
 
 ROLES = pytest.mark.parametrize("role", ["solver", "verifier"])
 
@@ -128,6 +129,19 @@ def test_silence_counts_from_the_acceptance_if_the_last_renewal_is_older() -> No
     market = PresenceMarket()
     silence_worker(market)
     assert int(ask_silences(market)[0]["since"]["block"], 16) == market.clock - NOTICED
+
+
+def test_the_time_left_follows_the_rate_of_the_latest_blocks(tmp_path: Path) -> None:
+    market = PresenceMarket(solvers=2)
+    silence_worker(market)
+    with Authorities(tmp_path / "db") as network:
+        for slot in (FIRST_SLOT, FIRST_SLOT + 1, FIRST_SLOT + 6):  # three slots a block
+            network.grow(1, slot)
+        slot_milliseconds = system.parameters(network.ledger.state()).block.slot_milliseconds
+        (silence,) = list_silences(network.ledger, market.state, market.task_id)
+    blocks_left = int(silence["until"]) - market.clock
+    assert silence["secondsLeft"] == blocks_left * 3 * slot_milliseconds // 1000
+    assert silence["secondsLeft"] != ask_silences(market)[0]["secondsLeft"]
 
 
 def test_a_sighting_has_the_time_of_its_block(tmp_path: Path) -> None:
