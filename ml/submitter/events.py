@@ -147,8 +147,13 @@ class Display:
             self._redraw_in_notebook()
         elif self._stream.isatty() and len(self._bars) < shutil.get_terminal_size().lines:
             self._redraw_in_terminal(drawn_bars)
-        elif self._take_turn(name, stage, now):
+        elif not self._repeats_silence(name, stage, snapshot) and self._take_turn(name, stage, now):
             print_line(f"{name}: {progress}", self._stream)
+
+    def _repeats_silence(self, name: str, stage: str, snapshot: Snapshot) -> bool:
+        """Return whether a task's last line said the same of its silent workers, who make no progress to show."""
+        last = self._last_lines.get(name)
+        return bool(snapshot.silences) and last is not None and last.stage == stage
 
     def _take_turn(self, name: str, stage: str, now: float) -> bool:
         """Return whether a log file gets a line for this report, and count it as printed."""

@@ -21,10 +21,11 @@ from solvent.ml.submitter.tasks.dev_failures import WorkerWatch
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch
 from solvent.ml.submitter.tasks.silences import Silence, fetch_silences
 from solvent.ml.training.updates import ENDS, find_update_ends
-from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks
+from solvent.runtime.crypto import from_ss58
+from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks, workers
 from solvent.runtime.pallets.profiles import Finding
 from solvent.runtime.pallets.proofs import Board
-from solvent.runtime.pallets.proofs.storage import DRAWN, HEARING, OPENED, SEARCHING, WINDOW
+from solvent.runtime.pallets.proofs.storage import DRAWN, HEARING, OPENED, REPLACED, SEARCHING, WINDOW
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.storage import (
@@ -346,6 +347,15 @@ def _list_awaited(snapshot: Snapshot) -> tuple[tuple[bytes, str], ...]:
     return tuple((audit.verifier, audit.status) for audit in snapshot.board.audits if audit.status in (DRAWN, OPENED))
 
 
+def _has_lost_job(snapshot: Snapshot, silence: Silence) -> bool:
+    """Return whether a worker that was silent has been taken off the task."""
+    account = from_ss58(silence.account)
+    if silence.role == workers.SOLVER:
+        return snapshot.task.solver != account
+    audits = snapshot.board.audits if snapshot.board else ()
+    return any(audit.verifier == account and audit.status == REPLACED for audit in audits)
+
+
 class _PollReader(CachingClient):
     """A `Watcher`'s own client. It only reads storage, so it need not know the best block's header."""
 
@@ -368,8 +378,8 @@ class Watcher:
         self._advised: set[tuple[bytes, bool]] = set()
         """The tasks whose declines were explained, and whether no solver was left then."""
         self._silence_reports: dict[bytes, _SilenceReport] = {}
-        self._announced: dict[bytes, set[tuple[str, str]]] = {}
-        """By task: the account and outlook of each current silence that has had its notice."""
+        self._announced: dict[bytes, tuple[Silence, ...]] = {}
+        """By task: the current silences, which have had their notices."""
 
     def poll(self, task_ids: Sequence[bytes]) -> dict[bytes, Snapshot | None]:
         """Return what `poll_task` returns for each task, with its silent workers, or why it gets no solver."""
@@ -427,12 +437,20 @@ class Watcher:
         yield from self._advise_on_declines(task_id, snapshot)
 
     def _announce_silences(self, task_id: bytes, snapshot: Snapshot) -> Iterator[Waiting]:
-        """Yield each silence when it begins or its outlook changes, since a terminal cuts off a long bar."""
-        announced = self._announced.get(task_id, set())
-        self._announced[task_id] = {(silence.account, silence.outlook) for silence in snapshot.silences}
+        """Yield a notice when a silence begins, changes its outlook, or costs the job.
+
+        A terminal cuts off a long bar, and a log file omits short stages.
+        """
+        label = f"Task 0x{task_id.hex()[:8]}"
+        announced = self._announced.get(task_id, ())
+        self._announced[task_id] = snapshot.silences
+        for silence in announced:
+            if not snapshot.over and _has_lost_job(snapshot, silence):
+                yield Waiting(f"{label}: the silent {silence.role} lost its job (now: {snapshot.stage}).")
+        outlooks = {(silence.account, silence.outlook) for silence in announced}
         for silence in snapshot.silences:
-            if (silence.account, silence.outlook) not in announced:
-                yield Waiting(f"Task 0x{task_id.hex()[:8]}: {silence}.")
+            if (silence.account, silence.outlook) not in outlooks:
+                yield Waiting(f"{label}: {silence}.")
 
     def _advise_on_declines(self, task_id: bytes, snapshot: Snapshot) -> Iterator[Waiting]:
         """Yield what to check if solvers have declined a task: once, and again when no other is left."""

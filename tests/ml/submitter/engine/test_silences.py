@@ -10,7 +10,8 @@ import pytest
 
 from solvent.client import Client
 from solvent.errors import RpcFailed
-from solvent.ml.submitter.events import TaskProgress
+from solvent.ml.submitter import events
+from solvent.ml.submitter.events import Display, TaskProgress
 from solvent.ml.submitter.tasks.silences import Silence
 from solvent.ml.submitter.tasks.snapshots import SILENCE_BLOCKS, Snapshot, Watcher
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
@@ -49,7 +50,41 @@ def test_a_silence_is_announced_once_and_shown_until_the_worker_returns(role: st
 
     market.online.append(name)
     market.run(SILENCE_BLOCKS)
-    assert poll(watcher, market).stage == stage
+    returned = poll(watcher, market)
+    assert returned.stage == stage
+    assert list(watcher.advise(market.task_id, returned)) == []
+
+
+@pytest.mark.parametrize(
+    ("role", "stage"), [("solver", "waiting for another solver"), ("verifier", "drawing verifiers")]
+)
+def test_a_log_says_once_that_a_silent_worker_lost_its_job(role: str, stage: str) -> None:
+    market = PresenceMarket(solvers=2, verifiers=2)
+    name = silence_worker(market, role)
+    watcher = Watcher(cast(Client, StateNode(market)))
+    assert list(watcher.advise(market.task_id, poll(watcher, market)))
+    assert market.run(1_000, lambda: market.worker(name).faults)
+
+    (notice,) = watcher.advise(market.task_id, poll(watcher, market))
+    output = io.StringIO()
+    TrainingBar("model", [1], output)(notice)
+    assert f"the silent {role} lost its job (now: {stage})." in output.getvalue()
+    assert list(watcher.advise(market.task_id, poll(watcher, market))) == []
+
+
+def test_a_log_repeats_a_silence_only_when_its_text_changes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(events, "QUIET_SECONDS", 0.0)
+    market = PresenceMarket()
+    silence_worker(market)
+    watcher = Watcher(cast(Client, StateNode(market)))
+    output = io.StringIO()
+    display = Display(output)
+    for blocks in (0, SILENCE_BLOCKS, 1_800):
+        market.run(blocks)
+        display.show("model", poll(watcher, market))
+    first, second = output.getvalue().splitlines()
+    assert first.endswith("about 11 hours")
+    assert second.endswith("about 10 hours")
 
 
 @pytest.mark.parametrize("role", ["solver", "verifier"])
