@@ -126,7 +126,7 @@ def test_a_task_page_shows_its_timeline(chain: Chain, window: Browser, task: str
     window.open(f"task/{task}")
     window.wait_for(
         "//Submitter submitted the task",
-        "//Eve was drawn as solver from 1 candidate",
+        "//Eve was drawn as solver (1 ask within the price limit)",
         "//Eve posted the proof",
         "found a mismatch in segment",
         "opened dispute #0",

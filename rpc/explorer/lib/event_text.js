@@ -31,7 +31,7 @@ const FIELD_RENDERERS = {
   task: (hash) => ui.hash(hash, { to: ui.href("task", hash), copy: "task id" }),
   dispute: (number) => h("a", { href: ui.href("dispute", number) }, `dispute #${number}`),
   placement: (name) => h("a", { href: ui.href("placement", name) }, "the blobs"),
-  candidates: (number) => format.count(number, "candidate"),
+  candidates: (number) => `${format.count(number, "ask")} within the price limit`,
   tensors: (number) => format.count(number, "tensor"),
   blobs: (number) => format.count(number, "blob"),
   holders: (number) => format.count(number, "holder"),
@@ -56,7 +56,7 @@ const SENTENCES = {
   "tasks.Located": "The task's data or initial state is also available at {number:urls} URLs.",
   profile_sought: "Waiting for a verifier to calibrate the task's rounding noise{because:reason}.{until:deadline}",
   profiler_drawn:
-    "{who:verifier} was drawn from {candidates:candidates} to calibrate the task, and stakes {amount:lock}.{until:deadline}",
+    "{who:verifier} was drawn to calibrate the task ({candidates:candidates}), and stakes {amount:lock}.{until:deadline}",
   profile_accepted: "{who:verifier} accepted the calibration.",
   profile_opened: "The beacon that seeds the calibration by {who:verifier} is known.{until:deadline}",
   task_profiled:
@@ -67,7 +67,7 @@ const SENTENCES = {
   profile_contested: "{who:challenger} disputes the calibration by {who:verifier}: {dispute:dispute}.",
   profile_refuted: "The calibration was refuted, and {who:verifier} was slashed.",
   pooled: "Waiting for a solver{attempt:attempt}{because:reason}.{until:deadline}",
-  assigned: "{who:solver} was drawn as solver from {candidates:candidates}.{until:deadline}",
+  assigned: "{who:solver} was drawn as solver ({candidates:candidates}).{until:deadline}",
   accepted: "{who:solver} accepted the task and started it.{until:deadline}",
   acceptance_missed: "{who:solver} missed the deadline to accept and was fined.",
   training_missed: "{who:solver} posted no proof in time, and was fined.",
@@ -79,7 +79,7 @@ const SENTENCES = {
 
   proof: "{who:solver} posted the proof.",
   verifier_drawn:
-    "{who:verifier} was drawn as verifier from {candidates:candidates}, and stakes {amount:lock}.{until:deadline}",
+    "{who:verifier} was drawn as verifier ({candidates:candidates}), and stakes {amount:lock}.{until:deadline}",
   audit_accepted: "{who:verifier} accepted the audit and committed to a secret.",
   audit_opened:
     "The beacon for {who:verifier} is known. Together with the secret, it selects the segments to audit.{until:deadline}",
