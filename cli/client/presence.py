@@ -25,7 +25,7 @@ UNKNOWN = "unknown"
 def list_workers(url: str, as_json: bool) -> None:
     """List solvers and verifiers, and when each was last seen.
 
-    A silent worker is overdue with the renewal of its ask. Lapsed and paused ones are not drawn for tasks.
+    A silent worker is overdue with the renewal of its lease. Lapsed and paused ones are not drawn for tasks.
     """
     with Client(url, patience=2.0) as client:
         page = client.call("workers_list", None, PAGE_SIZE)

@@ -99,7 +99,7 @@ class WorkerJson(TypedDict):
     """An account in one worker role. It is eligible for tasks that need at most runtime version ``rules``. ``earned``
     needs the index.
 
-    Its ``presence`` is ``silent`` once the renewal of its ask is overdue, and ``lapsed`` once the chain has paused the
+    Its ``presence`` is ``silent`` once its lease renewal is overdue, and ``lapsed`` once the chain has paused the
     ask for that. ``lastSeen`` is its last renewal; null before runtime version 7, on a chain with one author, and if
     none is recorded.
 

@@ -65,7 +65,7 @@ class Eligibility:
         if worker.bond < least:
             return f"its bond of {format_amount(worker.bond)} is below the minimum of {show_amount(least, 'up')}"
         if self.is_lapsed:
-            return f"its ask was not renewed, and has lapsed; it resumes by itself once `{start}` runs"
+            return f"its lease was not renewed, so its ask has lapsed; it resumes by itself once `{start}` runs"
         if self.is_paused:
             return f"it missed a deadline to accept, so the chain paused its ask; run `{start}` to resume"
         if not worker.capacity:

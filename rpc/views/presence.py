@@ -27,7 +27,7 @@ def find_presence(state: State, worker: Worker) -> WorkerPresence:
 
 
 def find_last_renewal(state: State, account: bytes, role: str) -> int:
-    """Return the block in which a worker last renewed its ask; 0 if the chain has recorded none."""
+    """Return the block in which a worker last renewed its lease; 0 if the chain has recorded none."""
     lease = workers.LEASES.get(state, (account, role))
     return 0 if lease is None else lease.block
 

@@ -54,7 +54,7 @@ These are runtime version 7's least times for \
 [workers that go offline](../design/incentives.md#workers-that-go-offline), \
 on all presets but `dev`. No vote changes them.
 
-| what | blocks | time | grows above |
+| what | blocks | time | longer with more than |
 |---|---:|---:|---:|
 {presence}
 

@@ -1899,9 +1899,9 @@ export interface Voter { account: string; usable: string; held: string; locks: A
 
 /**
  * An account in one worker role. It is eligible for tasks that need at most runtime version `rules`. `earned` needs
- * the index. Its `presence` is `silent` once the renewal of its ask is overdue, and `lapsed` once the chain has paused
- * the ask for that. `lastSeen` is its last renewal; null before runtime version 7, on a chain with one author, and if
- * none is recorded. Earnings before block `indexedFrom` are unknown.
+ * the index. Its `presence` is `silent` once its lease renewal is overdue, and `lapsed` once the chain has paused the
+ * ask for that. `lastSeen` is its last renewal; null before runtime version 7, on a chain with one author, and if none
+ * is recorded. Earnings before block `indexedFrom` are unknown.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Worker { account: string; role: string; price: string; capacity: number; bond: string; locked: string; since: string; jobs: Array<string>; completed: number; faults: number; slashed: string; rules: number; presence: "active" | "silent" | "lapsed" | "paused"; lastSeen: Moment | null; earned: string | null; indexedFrom: string | null }

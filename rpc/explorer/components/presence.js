@@ -9,8 +9,8 @@ const RECHECK_BLOCKS = 10;
 
 const PRESENCE = {
   active: ["good", "Its ask is open."],
-  silent: ["bad", "The renewal of its ask is overdue."],
-  lapsed: ["plain", "Its ask was not renewed. It is not fined for that, and resumes when it runs again."],
+  silent: ["bad", "The renewal of its lease is overdue."],
+  lapsed: ["plain", "Its lease was not renewed, so its ask is paused. It resumes when it runs again."],
   paused: ["plain", "It has stopped, or missed a deadline to accept."],
 };
 
