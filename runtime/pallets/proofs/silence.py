@@ -11,12 +11,14 @@ from typing import NamedTuple
 
 from solvent.runtime.codec import replace
 from solvent.runtime.deadlines import Cursor
+from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.proofs.appointments import MAXIMUM_BOARD, count_pool, find_verifiers, weigh_deadline
 from solvent.runtime.pallets.proofs.board import count_missing, find_audit, is_doomed, is_quiet, replace_verifier
 from solvent.runtime.pallets.proofs.pools import is_wait_over
 from solvent.runtime.pallets.proofs.storage import AUDITS, AUDITS_RUN, OPENED, PALLET, SEARCHING, SILENCE_CHECKS, Board
+from solvent.runtime.pallets.tasks.accounting import fee_of
 from solvent.runtime.pallets.tasks.candidates import build_dry_run
 from solvent.runtime.pallets.tasks.duties import REPLAY
 from solvent.runtime.pallets.tasks.pool import count_towards_floor
@@ -105,4 +107,13 @@ def _seek_replacement(ctx: Context, replay: _Replay, seen_since: int) -> bool:
     if not tasks.requirements_of(ctx.state, task_id).pool_stake or is_wait_over(ctx, task_id):
         return True
     pool = count_pool(verifiers, board, ctx.parent_hash)
-    return count_towards_floor(pool) >= verifiers.required_stake(pool)
+    remaining = count_towards_floor(pool) - _compute_lost_stake(ctx.state, replay, pool)
+    return remaining >= verifiers.required_stake(pool)
+
+
+def _compute_lost_stake(state: State, replay: _Replay, pool: tasks.Pool) -> int:
+    """Return the stake that the replacement itself takes out of the pool: the silent verifier's fine, or its bond."""
+    verifier = replay.board.audits[replay.place].verifier
+    if pool.sampled:  # a sample leaves out lapsed asks
+        return workers.require_worker(state, verifier, workers.VERIFIER).bond
+    return parts_of(fee_of(replay.task, verifier), REPLAY.parts(workers.parameters(state)))

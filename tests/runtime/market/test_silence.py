@@ -193,6 +193,13 @@ def test_a_verifier_keeps_its_audit_if_the_next_draw_would_wait_for_the_pool() -
     assert not is_fined_within(market, verifier, 2 * VERIFIER_PATIENCE)
 
 
+def test_a_verifier_keeps_its_audit_if_its_fine_would_leave_the_pool_too_small() -> None:
+    market = PresenceMarket(verifiers=2)
+    verifier = market.start_audit(pool_stake=2 * BOND)
+    market.switch_off(verifier)
+    assert not is_fined_within(market, verifier, 2 * VERIFIER_PATIENCE)
+
+
 def test_a_verifier_that_demands_a_state_keeps_its_audit_until_the_proof_is_refuted() -> None:
     market = PresenceMarket(verifiers=2, verdict_blocks=300)
     verifier = market.start_audit()
