@@ -25,7 +25,7 @@ from solvent.runtime.pallets.workers import consent, presence
 from solvent.runtime.pallets.workers.storage import Worker
 from solvent.runtime.releases.versions import worker_version
 
-LAPSED = "the ask had lapsed, without a fine, because this worker did not renew it in time"
+LAPSED = "the ask had lapsed, because this worker did not renew its lease in time"
 MISSED_ACCEPTANCE = "the chain paused it because this worker missed an acceptance"
 
 

@@ -49,7 +49,7 @@ def test_all_pages_of_workers_are_listed_with_their_presence(monkeypatch: pytest
 
 
 def test_a_workers_status_says_that_it_is_silent_until_it_returns(capsys: pytest.CaptureFixture[str]) -> None:
-    market = PresenceMarket(solvers=2)
+    market = PresenceMarket(solvers=1)
     solver = silence_worker(market, "solver")
 
     def read_status() -> str:
@@ -64,6 +64,9 @@ def test_a_workers_status_says_that_it_is_silent_until_it_returns(capsys: pytest
     returned = read_status()
     assert "silent" not in returned
     assert "Working on" in returned
+    market.switch_off(solver)
+    assert market.run(LEASE_BLOCKS + 10, lambda: market.has_lapsed(solver))
+    assert "It is silent" in read_status()
 
 
 def test_an_absent_validator_is_shown_in_the_list_and_in_its_status(monkeypatch: pytest.MonkeyPatch) -> None:
