@@ -115,5 +115,6 @@ def _compute_lost_stake(state: State, replay: _Replay, pool: tasks.Pool) -> int:
     """Return the stake that the replacement itself takes out of the pool: the silent verifier's fine, or its bond."""
     verifier = replay.board.audits[replay.place].verifier
     if pool.sampled:  # a sample leaves out lapsed asks
-        return workers.require_worker(state, verifier, workers.VERIFIER).bond
+        worker = workers.require_worker(state, verifier, workers.VERIFIER)
+        return worker.bond if worker.capacity else 0
     return parts_of(fee_of(replay.task, verifier), REPLAY.parts(workers.parameters(state)))
