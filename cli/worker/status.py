@@ -146,8 +146,7 @@ def print_status(document: dict[str, Any]) -> None:
         if not role["privateTasks"]:
             say("It is not drawn for private tasks.")
         say(f"It gets no work: {role['obstacle']}." if role["obstacle"] else "It can be drawn for tasks.")
-        presence = role.get("presence")
-        is_silent = presence == "silent" or (presence == "lapsed" and bool(role["jobs"]))
+        is_silent = role.get("presence") == "silent"
         if is_silent:
             say(
                 f"It is silent (last seen: {show_last_seen(role)}), so it can lose its jobs and be fined. "

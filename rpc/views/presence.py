@@ -18,11 +18,11 @@ UNREAD = "unknown"
 
 
 def find_presence(state: State, worker: Worker) -> WorkerPresence:
-    """Return a worker's presence in one word."""
-    if presence.has_lapsed(state, worker.account, worker.role):
-        return "lapsed"
+    """Return a worker's presence in one word. An offline one with jobs stays silent after its ask has lapsed."""
     if presence.is_overdue(state, worker.account, worker.role):
         return "silent"
+    if presence.has_lapsed(state, worker.account, worker.role):
+        return "lapsed"
     return "active" if worker.capacity and worker.bond else "paused"
 
 
