@@ -222,7 +222,8 @@ class PalletMarket(Market):
     def set_offline(self, name: str, is_offline: bool = True) -> None:
         """Stop or resume serving the blobs of any account."""
         (self.hosts.offline.add if is_offline else self.hosts.offline.discard)(name)
-        self.chain.changed.update(root for root, hosts in self.hosts.of.items() if name in hosts)
+        hosted = self.hosts.of.copy()  # a paused solver's background thread may still be uploading
+        self.chain.changed.update(root for root, hosts in hosted.items() if name in hosts)
 
     def wake(self, name: str) -> None:
         """Give a player a turn in the next block."""
