@@ -125,4 +125,5 @@ def test_a_time_is_local_and_has_its_date_unless_that_is_today() -> None:
         return show_moment(1, 1000 * int(datetime.combine(day, time(16, 2)).timestamp()))
 
     assert show(date(2020, 5, 17)) == "2020-05-17 16:02"
-    assert show(date.today()).endswith("16:02")
+    today = date.today()
+    assert show(today) == "16:02" or date.today() != today  # midnight may pass meanwhile
