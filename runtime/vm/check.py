@@ -19,7 +19,17 @@ from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import DataSource, Job
 from solvent.runtime.vm.operator_base import Application, Feature, require, require_shape
 from solvent.runtime.vm.operators import OPERATORS
-from solvent.runtime.vm.program import INPUT_KINDS, MAX_NODES, MAX_PROGRAM_BYTES, Input, Node, Program
+from solvent.runtime.vm.program import (
+    INPUT_KINDS,
+    MAX_EXACT_INPUTS,
+    MAX_EXACT_NODES,
+    MAX_EXACT_PROGRAM_BYTES,
+    MAX_NODES,
+    MAX_PROGRAM_BYTES,
+    Input,
+    Node,
+    Program,
+)
 from solvent.runtime.vm.types import TensorType
 
 PROGRAM_VERSION = 1
@@ -30,6 +40,7 @@ MAX_VALUE_BYTES = 1 << 36
 MAX_STEP_BYTES = 1 << 36
 """Bound on the bytes of all values of one step together, before runtime version 4."""
 UNBOUNDED_STEP = Feature(4, f"a step whose values have more than {MAX_STEP_BYTES >> 30} GiB together")
+DEEP = Feature(7, f"a program of more than {MAX_NODES:,} nodes, {MAX_INPUTS:,} inputs or {MAX_PROGRAM_BYTES >> 20} MiB")
 MAX_GAS = (1 << 63) - 1
 """Bound on the scalar operations of a step, and of a whole job."""
 
@@ -58,6 +69,14 @@ class CheckedProgram:
     """For each node, the first with the same operator, attributes and input types. That one is *distinct*."""
     value_bytes: int
     """Bytes of all values of a step together."""
+    encoded_bytes: int
+    """The length of its encoding."""
+
+    @property
+    def is_deep(self) -> bool:
+        """Whether it is beyond `MAX_NODES`, `MAX_INPUTS` or `MAX_PROGRAM_BYTES`, and so has the feature `DEEP`."""
+        nodes, inputs = len(self.program.nodes), len(self.program.inputs)
+        return nodes > MAX_NODES or inputs > MAX_INPUTS or self.encoded_bytes > MAX_PROGRAM_BYTES
 
     @cached_property
     def distinct_nodes(self) -> int:
@@ -101,6 +120,8 @@ class CheckedProgram:
         features = {Feature(INPUT_KINDS[source.kind], source.kind) for source in self.program.inputs}
         if self.value_bytes > MAX_STEP_BYTES:
             features.add(UNBOUNDED_STEP)
+        if self.is_deep:
+            features.add(DEEP)
         for index in dict.fromkeys(self.alike):
             node = self.program.nodes[index]
             operator = OPERATORS[node.op]
@@ -149,7 +170,7 @@ class CheckedProgram:
 def decode_program(data: bytes) -> Program:
     """Decode a program's canonical bytes. Only its size is checked."""
     try:
-        program: Program = decode(data, Program, max_bytes=MAX_PROGRAM_BYTES)
+        program: Program = decode(data, Program, max_bytes=MAX_EXACT_PROGRAM_BYTES)
     except CodecError as error:
         raise ProgramError(f"not a program: {error}") from None
     return program
@@ -164,14 +185,14 @@ def check_program(program: Program) -> CheckedProgram:
     return check_encoded(data)
 
 
-def check_encoded(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
+def check_encoded(data: bytes, most_distinct: int = MAX_EXACT_NODES) -> CheckedProgram:
     """Check a program's canonical bytes. Raises `ProgramError`, also at more than ``most_distinct`` distinct nodes."""
     program = decode_program(data)
     require(
         program.version == PROGRAM_VERSION, f"unsupported program version {program.version}; expected {PROGRAM_VERSION}"
     )
-    require(len(program.inputs) <= MAX_INPUTS, f"{len(program.inputs)} inputs, more than {MAX_INPUTS}")
-    require(len(program.nodes) <= MAX_NODES, f"{len(program.nodes)} nodes, more than {MAX_NODES}")
+    require(len(program.inputs) <= MAX_EXACT_INPUTS, f"{len(program.inputs)} inputs, more than {MAX_EXACT_INPUTS}")
+    require(len(program.nodes) <= MAX_EXACT_NODES, f"{len(program.nodes)} nodes, more than {MAX_EXACT_NODES}")
     tally = _Tally(most_distinct)
     for index, source in enumerate(program.inputs):
         try:
@@ -198,6 +219,7 @@ def check_encoded(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram
         node_gas=gas,
         alike=alike,
         value_bytes=tally.bytes,
+        encoded_bytes=len(data),
     )
     _check_outputs(checked)
     return checked

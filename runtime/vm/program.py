@@ -16,6 +16,13 @@ from solvent.runtime.codec import Record
 
 MAX_PROGRAM_BYTES = 1024 * 1024
 MAX_NODES = 16_384
+"""With `MAX_PROGRAM_BYTES` and `check.MAX_INPUTS`, the limits that hold in every mode and runtime version. A program
+beyond one of them is *deep* (`check.CheckedProgram.is_deep`), and needs an exact task and runtime version 7."""
+
+MAX_EXACT_PROGRAM_BYTES = 3 * 1024 * 1024
+MAX_EXACT_NODES = 65_536
+MAX_EXACT_INPUTS = 8_192
+"""With the two above, the limits of a deep program. A block's weight may bind first."""
 
 INPUT_KINDS = {"state": 1, "batch": 1, "scalar": 1, "key": 1, "noise": 1}
 """What a step may read, and the first runtime version that has it.

@@ -15,7 +15,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets.tasks.storage import DISTINCT, PROGRAMS, RECOMPUTATION, UnknownTask
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram, bound_distinct, check_encoded, require_distinct
-from solvent.runtime.vm.program import MAX_NODES, Input, Named, Node, Program
+from solvent.runtime.vm.program import MAX_EXACT_NODES, Input, Named, Node, Program
 from solvent.runtime.weights import CALLS
 
 CACHE_BYTES = 2 * 1024 * 1024
@@ -44,7 +44,7 @@ class ProgramCache:
         self._kept: dict[bytes, CheckedProgram] = {}
         self._bytes = 0
 
-    def check(self, data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
+    def check(self, data: bytes, most_distinct: int = MAX_EXACT_NODES) -> CheckedProgram:
         """Return the checked program behind canonical bytes, as `check_encoded` gives it. Raises `ProgramError`."""
         found = self._kept.pop(data, None)
         if found is None:
@@ -73,7 +73,7 @@ class ProgramCache:
 CACHE = ProgramCache(2 * CACHE_BYTES)
 
 
-def check_bytes(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
+def check_bytes(data: bytes, most_distinct: int = MAX_EXACT_NODES) -> CheckedProgram:
     """Return the checked program behind its canonical bytes. Raises `ProgramError`, also where it has more than
     ``most_distinct`` distinct nodes."""
     return CACHE.check(data, most_distinct)

@@ -26,7 +26,7 @@ from solvent.runtime.vm.check import (
 )
 from solvent.runtime.vm.job import DataSource, Field
 from solvent.runtime.vm.operators import OPERATORS
-from solvent.runtime.vm.program import MAX_NODES, Input, Named, Node, Program
+from solvent.runtime.vm.program import MAX_EXACT_NODES, Input, Named, Node, Program
 from solvent.runtime.vm.types import TensorType
 from tests.runtime.vm.operator_checks import applied, refuse
 from tests.runtime.vm.programs import ROOT, classifier, classifier_job, job_for
@@ -85,13 +85,13 @@ def test_a_program_may_start_from_nothing_or_leave_only_metrics() -> None:
 
 def test_a_program_of_the_full_node_count_passes_and_one_more_fails() -> None:
     source = Input("state", "x", "f32", ())
-    for count, passes in ((MAX_NODES, True), (MAX_NODES + 1, False)):
+    for count, passes in ((MAX_EXACT_NODES, True), (MAX_EXACT_NODES + 1, False)):
         nodes = tuple(Node("neg", (), (i,)) for i in range(count))
         program = Program(1, (source,), nodes, (), (Named("out", count),))
         if passes:
             assert check_program(program).gas == count
         else:
-            refuse(program, "16385 nodes, more than 16384")
+            refuse(program, "65537 nodes, more than 65536")
 
 
 def deep(layers: int) -> Program:
