@@ -292,6 +292,7 @@ def suited_merging(whole: Bundle, shards: int) -> Merging:
     merge_inputs = read_by_merge(
         layout, Mix(shards, before=shards, momentum=_momentum(shards), frozen=find_frozen(whole))
     )
+    # Not the limit of a deep program: this one has chosen the merge of paid trainings.
     merge_fits = 2 * shards <= MAXIMUM_ORIGINS and len(merge_inputs) <= MAX_INPUTS
     is_adaptive = any(name.startswith(SCALING) for name in layout)
     epochs = record.steps * record.batch_size * shards / record.samples

@@ -187,7 +187,10 @@ def unroll_roughly(split: Program, pass_count: int) -> Program:
 
 
 def fits(program: Program) -> bool:
-    """Return whether a program is within the chain's limits of size."""
+    """Return whether a step is small enough to be traced whole.
+
+    These are not the limits of a deep program. They choose the form of paid trainings, and so never change.
+    """
     return len(program.nodes) <= MAX_NODES and len(encode(program)) <= MAX_PROGRAM_BYTES
 
 

@@ -54,7 +54,8 @@ def unpad_program(program: Program, read_batches: Callable[[], Iterable[Batch]])
             measured = measure_batches(checked, mask, read_batches())
             proof = prove(checked, token_ids, measured)
             unpadded = check_program(_Rewriter(checked, program.inputs.index(fields[mask]), measured, proof).run())
-            if unpadded.gas < checked.gas:
+            # A program that every runtime version takes must stay one, or paid trainings would compile differently.
+            if unpadded.gas < checked.gas and (padded.is_deep or not unpadded.is_deep):
                 checked = unpadded
     return checked.program if checked.gas <= WORTHWHILE * padded.gas else None
 
