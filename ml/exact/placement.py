@@ -7,7 +7,7 @@ tests that tamper with values.
 
 from __future__ import annotations
 
-from bisect import insort
+from bisect import bisect_left, insort
 
 from solvent.ml.exact.backend import Instruction, Placement
 from solvent.ml.exact.scheduling import build_copy
@@ -20,33 +20,44 @@ SMALL_CONSTANT = 64 * 1024
 
 
 class _FreeList:
-    """Mutable: the holes of the arena, as (offset, size) in ascending order, neighbours joined."""
+    """Mutable: the holes of the arena, neighbours joined."""
 
     def __init__(self, placement: Placement) -> None:
         self.placement = placement
-        self.holes: list[tuple[int, int]] = []
+        self._holes: list[tuple[int, int]] = []
+        """(size, offset), ascending."""
+        self._end_at: dict[int, int] = {}
+        self._start_at: dict[int, int] = {}
 
     def take(self, byte_count: int) -> int:
         """Take the smallest hole that is large enough, or extend the arena."""
         wanted = aligned(byte_count)
-        fitting = [hole for hole in self.holes if hole[1] >= wanted]
-        if not fitting:
+        at = bisect_left(self._holes, (wanted, 0))
+        if at == len(self._holes):
             return self.placement.extend(byte_count)
-        offset, size = min(fitting, key=lambda hole: hole[1])
-        self.holes.remove((offset, size))
-        if size > wanted:
-            insort(self.holes, (offset + wanted, size - wanted))
-        return offset
+        size, start = self._holes[at]
+        self._close(start, start + size)
+        self._open(start + wanted, start + size)
+        return start
 
     def give(self, offset: int, byte_count: int) -> None:
-        insort(self.holes, (offset, aligned(byte_count)))
-        joined: list[tuple[int, int]] = []
-        for start, size in self.holes:
-            if joined and joined[-1][0] + joined[-1][1] == start:
-                joined[-1] = (joined[-1][0], joined[-1][1] + size)
-            else:
-                joined.append((start, size))
-        self.holes = joined
+        start, end = offset, offset + aligned(byte_count)
+        if start in self._start_at:
+            start = self._start_at[start]
+            self._close(start, offset)
+        if end in self._end_at:
+            middle, end = end, self._end_at[end]
+            self._close(middle, end)
+        self._open(start, end)
+
+    def _open(self, start: int, end: int) -> None:
+        if start < end:
+            insort(self._holes, (end - start, start))
+            self._end_at[start] = end
+            self._start_at[end] = start
+
+    def _close(self, start: int, end: int) -> None:
+        del self._holes[bisect_left(self._holes, (end - start, start))], self._end_at[start], self._start_at[end]
 
 
 def place_separately(checked: CheckedProgram, instructions: list[Instruction]) -> Placement:
