@@ -6,7 +6,7 @@ from collections import deque
 from contextlib import suppress
 
 from solvent.connection.blobs import FileSink
-from solvent.ml.training.tensor_files import HEADER_ALLOWANCE, LENGTH_BYTES, locate_tensors
+from solvent.ml.training.tensor_files import LARGEST_HEADER_ALLOWANCE, LENGTH_BYTES, locate_tensors
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, tensor_bytes
 from solvent.runtime.trees import root_of_joined
@@ -56,13 +56,13 @@ class HashingSink:
         """Collect the header. Once it is complete, list its tensors and return the bytes after it."""
         self._start += piece
         end = LENGTH_BYTES + int.from_bytes(self._start[:LENGTH_BYTES], "little")
-        if len(self._start) < min(end, HEADER_ALLOWANCE):
+        if len(self._start) < min(end, LARGEST_HEADER_ALLOWANCE):
             return memoryview(b"")
         self._has_header = True
         start = memoryview(self._start)
         with suppress(ArtifactError):  # the file's reader says what is wrong
             # The tensors come in the order of the file, and without gaps.
-            for dtype, shape, offset in locate_tensors(start[:HEADER_ALLOWANCE], file_size=None).values():
+            for dtype, shape, offset in locate_tensors(start[:LARGEST_HEADER_ALLOWANCE], file_size=None).values():
                 span = range(offset, offset + tensor_bytes(dtype, shape))
                 if span:
                     self._pending.append(_RangeHasher(span))

@@ -422,7 +422,7 @@ def locate_end(client: Client, task_id: bytes) -> dict[str, Place]:
         manifest = training.proof.find_partial_manifest(blobs, training.proof.read_manifest(blobs, end.manifest))
         blob = manifest.states[-1].blob
         with (folder / blob.hex()).open("rb") as file:
-            start = file.read(training.tensor_files.HEADER_ALLOWANCE)
+            start = file.read(training.tensor_files.LARGEST_HEADER_ALLOWANCE)
         located = training.tensor_files.locate_tensors(start, (folder / blob.hex()).stat().st_size)
     except (OSError, IndexError, BlobFailed, training.tensors.ArtifactError):
         return {}

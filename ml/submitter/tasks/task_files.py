@@ -26,7 +26,7 @@ from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.local_tensors import REFERENCE_FILE, REFERENCE_LENGTH
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets.tasks import Location, TaskSpec
-from solvent.runtime.vm.program import MAX_PROGRAM_BYTES
+from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES
 
 if TYPE_CHECKING:
     from solvent.ml.capture.config import TrainingConfig
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     Source = Path | str | Bundle
     """A task file, a compiled folder or the URL of one, or a bundle that was made of any."""
 
-MAX_RECORD_BYTES = 4 * MAX_PROGRAM_BYTES
+MAX_RECORD_BYTES = 4 * MAX_EXACT_PROGRAM_BYTES
 """The size limit of a bundle's record: three programs, and the hyperparameters."""
 ROOT = Path(__file__).parents[4]
 """The folder that holds `solvent`: the checkout, or site-packages."""

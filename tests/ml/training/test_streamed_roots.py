@@ -11,7 +11,7 @@ import pytest
 from solvent.ml.training.atomic_files import PRIVATE, writing_atomically
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.streamed_roots import HashingSink
-from solvent.ml.training.tensor_files import HEADER_ALLOWANCE, encode_header, encode_tensors, view_tensors
+from solvent.ml.training.tensor_files import LARGEST_HEADER_ALLOWANCE, encode_header, encode_tensors, view_tensors
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.training.uncached_files import map_uncached
 
@@ -65,7 +65,7 @@ def test_a_changed_file_is_refused(sink: HashingSink) -> None:
 
 
 def test_a_file_with_a_long_header_is_hashed_from_the_disk(sink: HashingSink) -> None:
-    header = encode_header({"t1": ("f32", (1,))}, metadata={"note": "x" * HEADER_ALLOWANCE})
+    header = encode_header({"t1": ("f32", (1,))}, metadata={"note": "x" * LARGEST_HEADER_ALLOWANCE})
     state = view_tensors(receive(sink, header + STATE["t1"].tobytes()))
     assert not sink.roots
     assert hash_tensors(state) == hash_tensors({"t1": STATE["t1"]})
