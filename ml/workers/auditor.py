@@ -7,7 +7,7 @@ from functools import partial
 
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
-from solvent.ml.workers.admission.dispute_limits import TooSlow, require_playable
+from solvent.ml.workers.admission.dispute_limits import require_playable
 from solvent.ml.workers.audit.commit_reveal import Misstated, contest_passes, list_challenged_segments
 from solvent.ml.workers.audit.dispute_loop import play_disputes
 from solvent.ml.workers.audit.players import Players
@@ -15,6 +15,7 @@ from solvent.ml.workers.audit.replaying import Replayer, RunnerOf, honest_runner
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing
 from solvent.ml.workers.duties import INTERRUPTIBLE, RECOVERS_STATES, Action
 from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
+from solvent.ml.workers.resources.limits import TooSlow
 from solvent.ml.workers.service.agenda import do_first, do_unless
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.session import Session, read_options

@@ -16,11 +16,11 @@ from solvent.amounts import format_amount
 from solvent.client import NodeUnreachable
 from solvent.connection.blobs import limit_downloads
 from solvent.ml.workers.admission.demand_costs import Unaffordable, require_affordable
-from solvent.ml.workers.admission.dispute_limits import TooSlow, require_no_backlog
+from solvent.ml.workers.admission.dispute_limits import require_no_backlog
 from solvent.ml.workers.admission.upload_room import CannotUpload
 from solvent.ml.workers.inputs.private_tasks import require_readable
 from solvent.ml.workers.resources.compute import NoGpuMemory
-from solvent.ml.workers.resources.limits import NoRoom
+from solvent.ml.workers.resources.limits import NoRoom, TooSlow
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.telemetry.event_log import format_error
 from solvent.runtime.errors import SolventError

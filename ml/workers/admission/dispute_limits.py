@@ -6,7 +6,7 @@ import math
 
 from solvent.ml.dispute.costs import DISPUTES, compute_overhead, compute_overrun
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
-from solvent.ml.workers.resources.limits import TaskRefused
+from solvent.ml.workers.resources.limits import TaskRefused, TooSlow
 from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.runtime.pallets import disputes, proofs, system
@@ -25,10 +25,6 @@ BACKLOG_SHARE = 0.125
 
 class Backlogged(TaskRefused):
     """Another job could make this worker miss the deadlines of its disputes or demands."""
-
-
-class TooSlow(TaskRefused):
-    """A task's disputes could take longer than the chain's clocks allow."""
 
 
 def require_playable(session: Session, task_inputs: TaskInputs) -> None:

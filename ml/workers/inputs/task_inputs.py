@@ -42,7 +42,7 @@ from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of
 from solvent.ml.workers.inputs.start_state import StartState, fetch_cached
 from solvent.ml.workers.resources.activations import choose_schedule
 from solvent.ml.workers.resources.compute import Allocation
-from solvent.ml.workers.resources.limits import BLOBS, TaskRefused, compute_need
+from solvent.ml.workers.resources.limits import BLOBS, TaskRefused, TooSlow, compute_need
 from solvent.ml.workers.resources.task_folders import TaskDownloads, open_task_folder
 from solvent.ml.workers.resources.tolerant_runner import TolerantRunner
 from solvent.ml.workers.service.session import Session, read_options
@@ -54,9 +54,9 @@ from solvent.runtime.pallets.tasks import TaskSpec, segment_job
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes
 from solvent.runtime.releases.versions import worker_version
 from solvent.runtime.trees import PADDING
-from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
+from solvent.runtime.vm.check import CheckedProgram, check_encoded
 from solvent.runtime.vm.job import Job
-from solvent.runtime.vm.schedule import Schedule
+from solvent.runtime.vm.schedule import Schedule, find_schedule
 
 MIN_OMITTED_SHARE = 1 / 16
 """Omitting less of a state saves little, and makes the solver hash each checkpoint again in its full form
@@ -260,6 +260,12 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
         claims.append((distance_program, 1))
     start_items = session.chain.read(tasks.STARTS, task_id) or ()
     options = read_options(session, task_id) if needed >= tasks.OPTIONS_SINCE else tasks.NO_OPTIONS
+    # The chain computes no schedule for a deep program. Its clocks assume a bound, which `find_schedule` enforces.
+    if options.recompute and any(find_schedule(checked) is None for checked, _ in claims):
+        raise TooSlow(
+            "recomputing the task's activations would take longer than the chain allows for. The submitter must "
+            "change the task: leave out the option `recompute`"
+        )
 
     need = compute_need(spec, [checked for checked, _ in claims], trains, start_items, options.recompute)
     table_bytes = scalar_bytes(spec)
@@ -315,7 +321,7 @@ def _read_program(session: Session, root: bytes) -> CheckedProgram:
     data = session.chain.read(tasks.PROGRAMS, root)
     if not isinstance(data, bytes):
         raise TaskRefused(f"the chain holds no program {root.hex()}")
-    program = check_program(decode_program(data))
+    program = check_encoded(data)
     if program.root != root:
         raise BadAnswer(f"the node sent a program that does not hash to {root.hex()}; use another node")
     return program

@@ -50,6 +50,10 @@ class TaskRefused(SolventError):
     """The task's inputs are not what its spec promises, or it does not fit this worker."""
 
 
+class TooSlow(TaskRefused):
+    """A task's disputes could take longer than the chain's clocks allow."""
+
+
 class NoRoom(TaskRefused):
     """A task needs more bytes of a resource than the limit leaves after the other ``tasks``."""
 
