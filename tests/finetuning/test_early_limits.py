@@ -53,6 +53,7 @@ def test_batches_beyond_the_disk_are_refused_at_the_first_update() -> None:
 
 def test_a_long_sequence_is_refused_at_the_first_update(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(program_size, "MAX_NODES", 400)
+    monkeypatch.setattr(program_size, "MAX_EXACT_NODES", 400)
     trainer = build_trainer(length=60, width=2, updates=1000)
     with pytest.raises(ProgramTooLarge, match="the RNN over 60 steps"):
         find_loop(trainer).record()

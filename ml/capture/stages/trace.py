@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from typing import cast
 
 import numpy as np
@@ -22,7 +23,7 @@ from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.release_0_5 import note_fault, withholding_faults
 from solvent.ml.capture.stages.compilation import Compilation
 from solvent.ml.capture.trace.custom_step import capture_loop, evaluation_program
-from solvent.ml.capture.trace.program_size import ProgramTooLarge
+from solvent.ml.capture.trace.program_size import ProgramTooLarge, Shortened, validate_size
 from solvent.ml.capture.trace.standard_step import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.eager_step import Loop, as_loop
@@ -30,7 +31,10 @@ from solvent.ml.capture.validate.checkpointing import Blocks
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.updates import RECORDED, WEIGHT
+from solvent.runtime.errors import SolventError
 
+SHORTENING = 8
+"""A step that is too large is measured again with samples this many times shorter."""
 WRITES_WEIGHTS = (
     "the optimizer has hooks, or the model writes into its parameters, so gradients cannot be accumulated: remove "
     "that, or use one batch for each update and drop_last=True"
@@ -54,6 +58,7 @@ def trace_step(compilation: Compilation) -> None:
             _trace_accumulation(compilation, training, split)
         else:
             trace_whole_step(compilation)
+        validate_size(compilation.captured.train, compilation.captured.init, partial(_trace_shortened, compilation))
 
 
 def trace_whole_step(compilation: Compilation) -> None:
@@ -63,6 +68,25 @@ def trace_whole_step(compilation: Compilation) -> None:
         _trace_standard_step(compilation, training)
     else:
         compilation.captured = _capture_loop(compilation, cast(Loop, training))
+
+
+def _trace_shortened(compilation: Compilation) -> Shortened | None:
+    """Trace the training with its longest fields cut along their first axis; None if the model does not take that."""
+    fields = compilation.train.fields
+    whole_length = max((array.shape[1] for array in fields.values() if array.ndim > 1), default=0)
+    length = whole_length // SHORTENING
+    if length < 2:
+        return None
+    cut = {name: array[:, :length] for name, array in fields.items() if array.shape[1:2] == (whole_length,)}
+    samples = replace(compilation.train, fields={**fields, **cut})
+    shorter = replace(compilation, evaluation_batch=NO_EVALUATION, train=samples)
+    shorter.training = compilation.training
+    try:
+        with stage("measuring the program"):
+            trace_whole_step(shorter)
+    except SolventError:
+        return None
+    return Shortened(shorter.captured.train, shorter.captured.init, length, whole_length)
 
 
 def _trace_standard_step(compilation: Compilation, training: Training) -> None:

@@ -14,7 +14,18 @@ from typing import NamedTuple
 from solvent.ml.capture.user_step.unrolling import SequenceLoop, unrolling
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import ProgramError
-from solvent.runtime.vm.program import MAX_NODES, MAX_PROGRAM_BYTES, Program
+from solvent.runtime.pallets import tasks
+from solvent.runtime.parameters import PARTS, TESTNET
+from solvent.runtime.vm.check import MAX_INPUTS
+from solvent.runtime.vm.program import (
+    MAX_EXACT_INPUTS,
+    MAX_EXACT_NODES,
+    MAX_EXACT_PROGRAM_BYTES,
+    MAX_NODES,
+    MAX_PROGRAM_BYTES,
+    Program,
+)
+from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 USUAL_STEP_NODES = {"CTC loss": 31, "LSTM": 28, "GRU": 28, "RNN": 11}
 """About what a trained step adds. These only decide whether a program is measured, never whether it is refused."""
@@ -27,11 +38,11 @@ MEASURED_LENGTHS = 3
 ROUNDING = 0.05
 """The share by which an extrapolation may be too high: a sum over all steps gets a new node only every few steps."""
 HEADROOM = 0.1
-"""The share of the limits that an advised length leaves, for the optimizer and for the longer numbers of late nodes."""
+"""The share of the limits that an advised size leaves, for later passes and for the longer numbers of late nodes."""
 
 
 class ProgramTooLarge(ProgramError):
-    """A program has more nodes or bytes than the chain accepts."""
+    """A program has more nodes, inputs or bytes than the chain accepts, or does not fit into a block."""
 
 
 class LongLoops(BaseException):
@@ -39,37 +50,139 @@ class LongLoops(BaseException):
 
 
 class _Size(NamedTuple):
-    nodes: float
-    bytes: float
+    """The nodes, inputs and bytes of a task's largest program, and the nanoseconds and bytes of its submission."""
+
+    nodes: float = 0
+    inputs: float = 0
+    bytes: float = 0
+    weight: float = 0
+    length: float = 0
 
     @classmethod
-    def of(cls, program: Program) -> _Size:
-        return cls(len(program.nodes), len(encode(program)))
+    def of(cls, train: Program, init: Program | None = None) -> _Size:
+        programs = [train, init] if init else [train]
+        encoded = [encode(program) for program in programs]
+        start_tensors = sum(source.kind == "state" for source in init.inputs) if init else 0
+        submission = tasks.Submit(b"", encoded[0], b"".join(encoded[1:]), (bytes(32),) * start_tensors)
+        length = len(encode(submission))
+        call_weight = tasks.weigh_submission(submission, sum(map(_count_kinds, programs)))
+        return cls(
+            nodes=max(len(program.nodes) for program in programs),
+            inputs=max(len(program.inputs) for program in programs),
+            bytes=max(map(len, encoded)),
+            weight=compute_extrinsic_weight(length, call_weight),
+            length=length,
+        )
+
+    def plus(self, other: _Size, times: float) -> _Size:
+        return _Size(*(own + times * added for own, added in zip(self, other, strict=True)))
+
+    def minus(self, other: _Size) -> _Size:
+        return self.plus(other, -1)
 
     @property
     def share(self) -> float:
         """The size as a share of the limit that it reaches first."""
-        return max(self.nodes / MAX_NODES, self.bytes / MAX_PROGRAM_BYTES)
+        return max(amount / limit for amount, limit in zip(self, _get_limits(), strict=True))
 
     def describe_excess(self) -> str:
-        if self.nodes > MAX_NODES:
-            return f"{self.nodes:,.0f} nodes, more than the limit of {MAX_NODES:,}"
-        return f"{self.bytes:,.0f} bytes, more than the limit of {MAX_PROGRAM_BYTES:,}"
+        """Describe the limit that is exceeded; empty if none is.
+
+        Only a deep program is held to a block here. Any other has always compiled, and can be run locally.
+        """
+        limits = _get_limits()
+        for unit in ("nodes", "inputs", "bytes"):
+            if getattr(self, unit) > getattr(limits, unit):
+                return f"{getattr(self, unit):,.0f} {unit}, more than the limit of {getattr(limits, unit):,}"
+        if self.nodes <= MAX_NODES and self.inputs <= MAX_INPUTS and self.bytes <= MAX_PROGRAM_BYTES:
+            return ""
+        if self.weight > limits.weight:
+            return (
+                f"{self.nodes:,.0f} nodes, which take the chain {self.weight / 1e6:,.0f} ms to check, more than the "
+                f"{limits.weight / 1e6:,.0f} of a block"
+            )
+        if self.length > limits.length:
+            return f"{self.length:,.0f} bytes with its initialization, more than the {limits.length:,} of a block"
+        return ""
 
 
-def validate_size(program: Program) -> None:
-    """Raise `ProgramTooLarge` if a step's program exceeds the limits."""
-    size = _Size.of(program)
-    if size.share > 1:
-        raise ProgramTooLarge(
-            f"the step's program has {size.describe_excess()}. It repeats each layer, and each step of a recurrent "
-            f"layer, a CTC loss or a Python loop: use at most about {(1 - HEADROOM) / size.share:.0%} of the sequence "
-            "length, or of the layers"
-        )
+_TRAINED_TENSOR = _Size(nodes=8, inputs=3, bytes=1000, weight=250_000, length=1600)
+"""About what Adam, accumulation and the initialization add for each tensor that has a gradient."""
+
+
+def _get_limits() -> _Size:
+    block = TESTNET.block  # no preset has larger ones
+    return _Size(
+        nodes=MAX_EXACT_NODES,
+        inputs=MAX_EXACT_INPUTS,
+        bytes=MAX_EXACT_PROGRAM_BYTES,
+        weight=block.weight_limit * block.normal_share // PARTS,
+        length=block.length_limit * block.normal_share // PARTS,
+    )
+
+
+def _count_kinds(program: Program) -> int:
+    """Return a lower bound on the distinct nodes. Their number needs a check, which a program may be too large for."""
+    return len({(node.op, node.attributes) for node in program.nodes})
+
+
+def _find_fitting(size_at: Callable[[int], _Size], refused: int) -> int:
+    """Return the largest number below ``refused`` whose size leaves the `HEADROOM`; 0 if there is none."""
+    return bisect_right(range(1, refused), 1 - HEADROOM, key=lambda number: size_at(number).share)
+
+
+class Shortened(NamedTuple):
+    """The programs of a training whose samples were cut from ``whole_length`` to ``length``."""
+
+    train: Program
+    init: Program
+    length: int
+    whole_length: int
+
+
+def validate_size(
+    program: Program, init: Program | None = None, shorten: Callable[[], Shortened | None] = lambda: None
+) -> None:
+    """Raise `ProgramTooLarge` if a step's program and its ``init`` program exceed the limits.
+
+    :param shorten: traces the step again with shorter samples, if it can. Only a refusal calls it.
+    """
+    size = _Size.of(program, init)
+    excess = size.describe_excess()
+    if not excess:
+        return
+    remedies = [_advise_length(size, shorten()), _advise_layers(size, _count_kinds(program))]
+    remedy = " ".join(filter(None, remedies)) or "Use fewer layers, or shorter sequences."
+    raise ProgramTooLarge(
+        f"the step's program has {excess}. It repeats each layer, and each step of a recurrent layer, a CTC loss or a "
+        f"Python loop. {remedy.removesuffix('.')}"
+    )
+
+
+def _advise_length(size: _Size, shortened: Shortened | None) -> str:
+    """Interpolate between two lengths, since a part of a program does not grow with the length."""
+    if shortened is None:
+        return ""
+    short = _Size.of(shortened.train, shortened.init)
+    if short.nodes >= size.nodes:
+        return ""
+    growth = size.minus(short)
+    cut = shortened.whole_length - shortened.length
+    fitting = _find_fitting(
+        lambda length: short.plus(growth, (length - shortened.length) / cut), shortened.whole_length
+    )
+    return f"Sequences of about {fitting:,} steps would fit, instead of {shortened.whole_length:,}." if fitting else ""
+
+
+def _advise_layers(size: _Size, distinct_nodes: int) -> str:
+    """Equal layers share their distinct nodes, so the weight of those does not fall with fewer layers."""
+    fixed = _Size(weight=CALLS["tasks.submit.node"] * distinct_nodes)
+    percent = _find_fitting(lambda share: fixed.plus(size.minus(fixed), share / 100), 100)
+    return f"If it consists of equal layers, about {percent}% of them would fit." if percent else ""
 
 
 def may_be_too_long(loops: Iterable[SequenceLoop]) -> bool:
-    """Return whether the loops of one step are worth measuring."""
+    """Return whether the loops of one step are worth measuring: a block may not hold them once they make it deep."""
     return sum(loop.length * loop.passes * USUAL_STEP_NODES[loop.kind] for loop in loops) > MAX_NODES
 
 
@@ -92,30 +205,32 @@ def validate_loops(build_program: Callable[[], Program]) -> None:
     """Raise `ProgramTooLarge` if the program that a function traces would exceed the limits with its whole loops."""
     loops: set[SequenceLoop] = set()
 
-    def measure(extended_from: float) -> _Size:
+    def trace(extended_from: float) -> Program:
         def choose_steps(loop: SequenceLoop) -> int:
             loops.add(loop)
             return SHORT_STEPS + ADDED_STEPS if loop.length >= extended_from else SHORT_STEPS
 
         with unrolling(choose_steps):
-            return _Size.of(build_program())
+            return build_program()
 
-    short = measure(float("inf"))
+    short_program = trace(float("inf"))
+    short = _Size.of(short_program)
     lengths = sorted({loop.length for loop in loops if loop.length >= SHORT_STEPS + ADDED_STEPS})
-    extended = [(length, measure(length)) for length in lengths[-MEASURED_LENGTHS:]]
+    extended = [(length, _Size.of(trace(length))) for length in lengths[-MEASURED_LENGTHS:]]
     if not extended:
         return
     longest = lengths[-1]
-    estimate = _extrapolate(short, extended, longest)
-    least = _Size(estimate.nodes * (1 - ROUNDING), estimate.bytes * (1 - ROUNDING))
-    if least.share <= 1:
+    least = _Size().plus(_extrapolate(short, extended, longest), 1 - ROUNDING)
+    excess = least.describe_excess()
+    if not excess:
         return
 
-    fitting = bisect_right(range(1, longest), 1 - HEADROOM, key=lambda cut: _extrapolate(short, extended, cut).share)
+    gradients = len(short_program.metrics)
+    fitting = _find_fitting(lambda cut: _extrapolate(short, extended, cut).plus(_TRAINED_TENSOR, gradients), longest)
     causes = sorted({f"the {loop.kind} over {loop.length:,} steps" for loop in loops if loop.length in dict(extended)})
     remedy = f"Sequences of about {fitting:,} steps would fit: truncate, split or downsample them"
     raise ProgramTooLarge(
-        f"the program would have at least {least.describe_excess()}, because it unrolls {' and '.join(causes)}. "
+        f"the program would have at least {excess}, because it unrolls {' and '.join(causes)}. "
         f"{remedy if fitting else 'Use fewer layers'}"
     )
 
@@ -125,11 +240,10 @@ def _extrapolate(short: _Size, extended: Sequence[tuple[int, _Size]], max_steps:
 
     :param extended: for ascending lengths, the size with `ADDED_STEPS` in each loop that is at least so long.
     """
-    nodes, byte_count = short
+    total = short
     counted_steps = SHORT_STEPS
     for length, size in extended:
         steps = max(0, min(length, max_steps) - counted_steps)
-        nodes += steps * (size.nodes - short.nodes) / ADDED_STEPS
-        byte_count += steps * (size.bytes - short.bytes) / ADDED_STEPS
+        total = total.plus(size.minus(short), steps / ADDED_STEPS)
         counted_steps = length
-    return _Size(nodes, byte_count)
+    return total

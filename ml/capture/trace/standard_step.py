@@ -95,7 +95,7 @@ class CapturedTask:
 
     def check(self) -> tuple[CheckedProgram, CheckedProgram, CheckedProgram]:
         """(train, init, evaluation) as the chain sees them."""
-        validate_size(self.train)
+        validate_size(self.train, self.init)
         return check_program(self.train), check_program(self.init), check_program(self.evaluation)
 
 

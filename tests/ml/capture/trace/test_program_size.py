@@ -66,6 +66,7 @@ def capture(use: str, length: int) -> CapturedTask:
 @pytest.mark.parametrize("use", ["rnn", "lstm", "ctc", "packed"])
 def test_a_long_sequence_is_refused_with_a_length_that_fits(use: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(program_size, "MAX_NODES", 800)
+    monkeypatch.setattr(program_size, "MAX_EXACT_NODES", 800)
     with pytest.raises(ProgramTooLarge, match=r"at least [\d,]+ nodes.* over 100,000 steps") as refusal:
         capture(use, 100_000)
     advised = int(re.search(r"about (\d+) steps would fit", str(refusal.value))[1])
@@ -76,14 +77,14 @@ def test_a_long_sequence_is_refused_with_a_length_that_fits(use: str, monkeypatc
 @pytest.mark.parametrize("use", USES)
 def test_a_program_at_the_limits_is_measured_and_stays_the_same(use: str, monkeypatch: pytest.MonkeyPatch) -> None:
     program = capture(use, 60).train
-    monkeypatch.setattr(program_size, "MAX_NODES", len(program.nodes))
-    monkeypatch.setattr(program_size, "MAX_PROGRAM_BYTES", len(encode(program)))
+    monkeypatch.setattr(program_size, "MAX_EXACT_NODES", len(program.nodes))
+    monkeypatch.setattr(program_size, "MAX_EXACT_PROGRAM_BYTES", len(encode(program)))
     monkeypatch.setattr(program_size, "may_be_too_long", lambda _: True)
     assert capture(use, 60).train == program
 
 
 def test_a_program_that_no_bound_refuses_gets_its_cause_and_a_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
     captured = capture("rnn", 4)
-    monkeypatch.setattr(program_size, "MAX_PROGRAM_BYTES", len(encode(captured.train)) // 2)
-    with pytest.raises(ProgramTooLarge, match=r"bytes, more than the limit.*Python loop: use at most about 45%"):
+    monkeypatch.setattr(program_size, "MAX_EXACT_PROGRAM_BYTES", len(encode(captured.train)) // 2)
+    with pytest.raises(ProgramTooLarge, match=r"bytes, more than the limit.*equal layers, about 44% of them"):
         captured.check()

@@ -13,11 +13,11 @@ from solvent.ml.training.replay import Inputs, StepRunner
 from solvent.ml.workers.cluster.split import CannotSpread, split_step
 from solvent.ml.workers.cluster.split_costs import prepare_split
 from solvent.runtime.codec import replace
-from solvent.runtime.vm.check import MAX_INPUTS, CheckedProgram, check_program
+from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.job import DataSource, Field
 from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.operators_map import CODES
-from solvent.runtime.vm.program import Named, Program
+from solvent.runtime.vm.program import MAX_EXACT_INPUTS, Named, Program
 from tests.ml.workers.cluster.split_steps import assert_same_bits
 from tests.runtime.dispute.toy import Builder, bits
 
@@ -138,12 +138,12 @@ def test_a_step_whose_gradients_read_an_accumulator_is_refused() -> None:
 @pytest.mark.extended
 def test_a_step_whose_update_would_have_too_many_inputs_is_refused() -> None:
     at = Builder()
-    old = [at.input("state", f"{number:04}", "f32", *SHAPE) for number in range(MAX_INPUTS // 2 + 1)]
+    old = [at.input("state", f"{number:04}", "f32", *SHAPE) for number in range(MAX_EXACT_INPUTS // 2 + 1)]
     batch = at.input("batch", "x", "f32", *SHAPE)
     flag = at.input("scalar", "other", "f32")
     state = {f"{value:04}": at.node("add", value, at.node("neg", batch)) for value in old}
     state["0000"] = select(at, flag, batch, old[0])
-    with pytest.raises(CannotSpread, match=f"into valid programs: .* inputs, more than {MAX_INPUTS}"):
+    with pytest.raises(CannotSpread, match=f"into valid programs: .* inputs, more than {MAX_EXACT_INPUTS}"):
         split_step(finish(at, state, {}))
 
 
