@@ -20,7 +20,8 @@ from solvent.runtime.errors import CodecError
 
 LENGTH_BYTES = 8
 """A safetensors file starts with the length of its header."""
-MAX_HEADER_BYTES = 1024 * 1024
+MAX_HEADER_BYTES = 4 * 1024 * 1024
+"""Enough for as many tensors as a program may read, with the longest names and shapes."""
 
 
 async def read_manifests(store: BlobStore, root: bytes) -> dict[bytes, Manifest]:

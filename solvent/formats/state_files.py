@@ -9,7 +9,7 @@ PARTIAL_PREFIX = "lean:"
 """In a manifest's ``url``, the prefix of the root of a second manifest, which lists partial checkpoints."""
 LISTING = "\u00a7elsewhere"
 """The tensor of a file that holds its listing. No program can have one of that name, which is not ASCII."""
-MAX_LISTING_BYTES = 2 * 1024 * 1024
+MAX_LISTING_BYTES = 4 * 1024 * 1024
 """Enough for as many tensors as a program may read, with the longest names and shapes."""
 
 
