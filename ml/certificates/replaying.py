@@ -23,6 +23,7 @@ from solvent.certificates.score_findings import name_score
 from solvent.certificates.scores import Score
 from solvent.certificates.standings import has_training
 from solvent.certificates.steps import accumulates
+from solvent.certificates.validation import check_untrusted
 from solvent.ml.certificates.folder_tensors import read_leaves
 from solvent.ml.certificates.parts import list_first_tasks
 from solvent.ml.certificates.provenance import Supplied, report_replaced, report_start, trace_start
@@ -46,7 +47,6 @@ from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import ENDS
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets.tasks.programs import check_bytes
 
 
 class Loss(NamedTuple):
@@ -171,7 +171,7 @@ class _FolderReplay:
             init = self._verified.certified.programs.get(task.spec.init_program)
             if task.spec.init_program and init is None:
                 raise CannotReplay("the certificate lacks the init program")
-            supplied += trace_start(leaves, self._tensors.suppliers, check_bytes(init) if init else None)
+            supplied += trace_start(leaves, self._tensors.suppliers, check_untrusted(init) if init else None)
         self._tensors.doubt_unrelated_base()
         report_start(self._findings, list(dict.fromkeys(supplied)))
         report_replaced(self._findings, self._verified.weights.omitted, self._tensors.suppliers, supplied)

@@ -51,6 +51,10 @@ StateEntry = tuple[str, int, TensorType]
 """(name, value number, type) of one tensor of a state."""
 
 
+class TooManyDistinct(ProgramError):
+    """A check stopped at more distinct nodes than its caller allowed. The program may be valid."""
+
+
 @dataclass(frozen=True)
 class CheckedProgram:
     """A program that passed every rule, with what follows from it. Only `check_encoded` builds one."""
@@ -207,7 +211,7 @@ def check_encoded(data: bytes, most_distinct: int = MAX_EXACT_NODES) -> CheckedP
         try:
             effects.append(tally.apply(index, node))
         except ProgramError as error:
-            raise ProgramError(f"node {index} ({node.op[:MAX_NAME]!r}): {error}") from None
+            raise type(error)(f"node {index} ({node.op[:MAX_NAME]!r}): {error}") from None
     root = hash_tagged(b"solvent:program", data)
     gas = tuple([effect.gas for effect in effects])
     alike = tuple([effect.node for effect in effects])
@@ -258,7 +262,7 @@ def check_job(checked: CheckedProgram, job: Job) -> None:
 def require_distinct(found: int, most: int) -> None:
     """Raise `ProgramError` where a program has more distinct nodes than were paid for."""
     if found > most:
-        raise ProgramError(f"the program has at least {found} distinct nodes, but the submission pays for {most}")
+        raise TooManyDistinct(f"the program has at least {found} distinct nodes, but the submission pays for {most}")
 
 
 class _Effect(NamedTuple):

@@ -27,15 +27,21 @@ from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT, field_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import validate_options
 from solvent.runtime.vm.check import (
-    MAX_INPUTS,
     PROGRAM_VERSION,
     CheckedProgram,
+    TooManyDistinct,
     bound_distinct,
     check_job,
     decode_program,
 )
 from solvent.runtime.vm.operators import OPERATORS
-from solvent.runtime.vm.program import INPUT_KINDS, MAX_NODES, MAX_PROGRAM_BYTES
+from solvent.runtime.vm.program import (
+    INPUT_KINDS,
+    MAX_EXACT_INPUTS,
+    MAX_EXACT_PROGRAM_BYTES,
+    MAX_NODES,
+    MAX_PROGRAM_BYTES,
+)
 
 CEILINGS = {
     "maximum_steps": 2**32 - 1,  # a step's number is a Philox counter
@@ -48,12 +54,19 @@ CEILINGS = {
 }
 """The limits of a spec that a genesis sets, each with the most that a settled task can have on any chain."""
 SCALAR_BYTES = 4
+DEEP_DISTINCT = MAX_NODES // 2
+"""The distinct nodes that a budget allows a longer program than `MAX_NODES` or `MAX_PROGRAM_BYTES`. So the longest
+takes less than the whole budget, and a block of a preset chain still admits fewer."""
+
+
+class TooCostly(NotChecked):
+    """A program has too many distinct nodes to be checked in the time that a reader is promised."""
 
 
 class ProgramBudget:
     """The time for checking programs that are not about to run, by the runtime's weights. Mutable.
 
-    It suffices for any one program. A folder's certificate and all its scores share one budget.
+    It suffices for any one program of a preset chain. A folder's certificate and all its scores share one budget.
     """
 
     def __init__(self) -> None:
@@ -61,11 +74,17 @@ class ProgramBudget:
 
     def check(self, data: bytes) -> CheckedProgram | None:
         """Check a program; return None if that could take longer than the time left."""
-        most = tasks.check_weight(len(data), min(bound_distinct(data), MAX_NODES))
-        if most > self._nanoseconds and len(data) <= MAX_PROGRAM_BYTES:  # a longer one fails at once
+        nodes = bound_distinct(data)
+        is_long = nodes > MAX_NODES or len(data) > MAX_PROGRAM_BYTES
+        most_distinct = min(nodes, DEEP_DISTINCT) if is_long else nodes
+        most = tasks.check_weight(len(data), most_distinct)
+        if most > self._nanoseconds and len(data) <= MAX_EXACT_PROGRAM_BYTES:  # a longer one fails at once
             return None
         self._nanoseconds -= most  # a check that fails has taken time too
-        checked = _check_program(data)
+        try:
+            checked = check_untrusted(data, most_distinct)
+        except TooCostly:
+            return None
         self._nanoseconds += most - tasks.check_weight(len(data), checked.distinct_nodes)
         return checked
 
@@ -111,7 +130,7 @@ def validate_programs(
         for root in list_programs(task.spec):
             if root in certified.programs:
                 users.setdefault(root, []).append(task)
-    check = budget.check if budget else _check_program
+    check = budget.check if budget else check_untrusted
     layouts: dict[bytes, bytes] = {}
     for done, (root, sharing) in enumerate(users.items(), 1):
         with _naming(sharing[0]):
@@ -200,7 +219,10 @@ def _validate_origins(task: SettledTask) -> None:
     require(len(task.origins) <= MAXIMUM_ORIGINS, f"{len(task.origins):,} origins: at most {MAXIMUM_ORIGINS}")
     previous = -1
     for origin in task.origins:
-        require(origin.last < MAX_INPUTS, f"an origin gives tensor {origin.last:,}: a start has at most {MAX_INPUTS:,}")
+        require(
+            origin.last < MAX_EXACT_INPUTS,
+            f"an origin gives tensor {origin.last:,}: a start has at most {MAX_EXACT_INPUTS:,}",
+        )
         require(
             1 <= origin.tensors <= origin.last - previous,
             f"an origin gives {origin.tensors:,} tensors with the indices {previous + 1:,} to {origin.last:,}",
@@ -217,9 +239,16 @@ def _validate_order(lineage: Mapping[bytes, SettledTask]) -> None:
         raise InvalidCertificate(f"task {show_hash(cycle[0])} starts from its own result") from None
 
 
-def _check_program(data: bytes) -> CheckedProgram:
+def check_untrusted(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
+    """Check a certificate's program in bounded time.
+
+    :raises ProgramError: It is invalid.
+    :raises NotChecked: It may be that of a later runtime, or has more than ``most_distinct`` distinct nodes.
+    """
     try:
-        return check_bytes(data)
+        return check_bytes(data, most_distinct)
+    except TooManyDistinct:
+        raise TooCostly(f"a program has more than {most_distinct:,} distinct nodes, too many to check") from None
     except ProgramError:
         program = decode_program(data)
         has_known_inputs = all(source.kind in INPUT_KINDS for source in program.inputs)

@@ -15,7 +15,7 @@ from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import proofs
 from solvent.runtime.vm.check import decode_program
-from solvent.runtime.vm.program import MAX_NODES, Input, Named, Node, Program
+from solvent.runtime.vm.program import MAX_EXACT_NODES, MAX_NODES, Input, Named, Node, Program
 from tests.solvent.certificates.own_chain import OwnChain
 
 MOST = 2**31 - 1
@@ -105,6 +105,19 @@ def build_costly_init(value: int = 0) -> Program:
     return replace(START, nodes=START.nodes + fills)
 
 
+def build_deep_init(distinct: int, value: int = 0) -> Program:
+    """Return an init program with the most nodes and nearly the most bytes, and so many distinct ones."""
+    sizes = (2**16 + number % distinct for number in range(MAX_EXACT_NODES - 2))
+    fills = tuple(Node("fill", (ONE + value, size, 1, 1, 1, 1, 1, 1, 1), ()) for size in sizes)
+    program = replace(START, nodes=START.nodes + fills)
+    return replace(program, metrics=tuple(Named(f"{number:05}", 1) for number in range(75_000)))
+
+
+def end_with_fault(program: Program) -> Program:
+    """Add a fault that only the last of a program's checks finds."""
+    return replace(program, metrics=(*program.metrics, Named("z", 2**20)))
+
+
 def add_invalid_ancestor(chain: OwnChain) -> None:
     """Hide a small invalid program among 24 valid and costly ones."""
     inits = [*map(build_costly_init, range(24))]
@@ -138,6 +151,10 @@ EXTREMES: dict[str, tuple[Callable[[OwnChain], object], str]] = {
     "long loop": (loop_over_heads, "TB of memory, but only"),
     "long header": (lambda chain: fill_header(chain.folder), "header of .* has more than"),
     "invalid ancestor": (add_invalid_ancestor, "dimension 0 is outside"),
+    "invalid deep program": (
+        lambda chain: add_ancestors(chain, [end_with_fault(build_deep_init(5_000))]),
+        "value 1048576 does not exist",
+    ),
     "long lineage": (lambda chain: add_ancestors(chain, [build_costly_init()] * 600), "^3,005 segments"),
     "compressed formats": (
         lambda chain: add_ancestors(chain, [*map(build_compressed_init, range(120))]),
