@@ -257,7 +257,8 @@ def build_document(verified: Verified) -> dict[str, Any]:
         "development": chain.is_development,
         "lacks": sorted({record for task in certified.lineage.values() for record in certified.list_lacking(task)}),
         "pools": {
-            show_hash(task.id): render_drawn(task.drawn) if task.drawn else None for task in certified.lineage.values()
+            show_hash(task.id): render_drawn(task.drawn, task.is_pool_upper_bound) if task.drawn else None
+            for task in certified.lineage.values()
         },
         "uncertified": verified.weights.uncertified,
         "uncovered": verified.uncovered,

@@ -218,7 +218,7 @@ def _establish(certified: Certified, weights: Weights, ends: UpdateEnds) -> Iter
     if pools:
         pool, task = min(pools, key=lambda pair: pair[0].share)
         where = f"For task {show_hash(task.id)}, whose pool was the narrowest recorded: " if len(lineage) > 1 else ""
-        yield where + describe_pool(pool, task.spec, task.task.estimate)
+        yield where + describe_pool(pool, task.spec, task.task.estimate, task.is_pool_upper_bound)
 
 
 def _list_base_models(certified: Certified) -> list[str]:
@@ -410,22 +410,42 @@ def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
 
 def warn_of_pools(lineage: Iterable[SettledTask]) -> Iterator[str]:
     """Yield a warning for each task whose pool had under half of the stake, or less than it required, and for each
-    whose verifiers were replaced."""
+    whose verifiers were replaced. Yield one for all whose pools are only upper bounds."""
+    lineage = list(lineage)
+    yield from _warn_of_upper_bounds([task for task in lineage if task.drawn and task.recomputes])
     for task in lineage:
         if task.replaced:
             yield f"For task {show_hash(task.id[:8])}, {describe_replaced(task.replaced)}"
         if task.drawn is None:
             continue
         if is_narrow(task.drawn.pool):
+            pool = describe_pool(task.drawn.pool, task.spec, task.task.estimate, task.is_pool_upper_bound)
             yield (
                 f"Under half of all verifier stake could audit task {show_hash(task.id[:8])}, so a small stake may "
-                f"have supplied its verifiers. {describe_pool(task.drawn.pool, task.spec, task.task.estimate)}"
+                f"have supplied its verifiers. {pool}"
             )
         if task.drawn.waited_out:
             yield (
                 f"Task {show_hash(task.id[:8])} required a pool with {show_amount(task.drawn.required, 'up')} of "
                 "verifier stake. Less was available, and it was audited by the verifiers that were there."
             )
+
+
+def _warn_of_upper_bounds(recomputing: list[SettledTask]) -> Iterator[str]:
+    def name(chosen: list[SettledTask]) -> str:
+        others = f" and {count(len(chosen) - 1, 'other')}" if len(chosen) > 1 else ""
+        return f"task {show_hash(chosen[0].id[:8])}{others}"
+
+    if deep := [task for task in recomputing if task.is_deep]:
+        yield (
+            f"For {name(deep)}, the pool of verifiers is an upper bound. The chain knows only a part of the memory "
+            "that so large a program needs, so it may have counted verifiers that could not run it."
+        )
+    if unknown := [task for task in recomputing if task.is_deep is None]:
+        yield (
+            f"For {name(unknown)}, the pool of verifiers may be only an upper bound. That depends on the size of a "
+            "program, which the certificate lacks."
+        )
 
 
 def list_partly_traced(certified: Certified) -> list[SettledTask]:

@@ -39,12 +39,16 @@ def show_percent(parts: int) -> str:
     return f"{whole}.{hundredths:02}".rstrip("0").rstrip(".") + "%"
 
 
-def describe_pool(pool: tasks.Pool, spec: tasks.TaskSpec, estimate: tasks.Estimate) -> str:
+def describe_pool(
+    pool: tasks.Pool, spec: tasks.TaskSpec, estimate: tasks.Estimate, is_upper_bound: bool = False
+) -> str:
     """Say how many verifiers could be drawn, with what share of the stake, and which terms left the others out."""
     if not pool.all_stake:
         return "No verifier could be drawn: none is registered."
     noun = "verifier" if pool.all_verifiers == 1 else "verifiers"
     about = "About " if pool.sampled else ""
+    if is_upper_bound:
+        about = f"At most {about.lower()}"
     sentence = (
         f"{about}{pool.verifiers:,} of {pool.all_verifiers:,} {noun}, with {show_percent(pool.share)} of all "
         "verifier stake, could be drawn."
@@ -86,10 +90,11 @@ def render_pool(pool: tasks.Pool) -> dict[str, Any]:
     }
 
 
-def render_drawn(drawn: proofs.DrawnPool) -> dict[str, Any]:
+def render_drawn(drawn: proofs.DrawnPool, is_upper_bound: bool = False) -> dict[str, Any]:
     """Return the pool of a draw as JSON, with the stake that the task required of it. This layout is fixed, too."""
     return render_pool(drawn.pool) | {
         "required_stake": str(drawn.required),
         "waited_out": drawn.waited_out,
         "replaced": drawn.replaced,
+        **({"upper_bound": True} if is_upper_bound else {}),
     }

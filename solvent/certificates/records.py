@@ -20,6 +20,7 @@ from solvent.certificates.evidence import (
 )
 from solvent.certificates.finality import Chain, verify_chain
 from solvent.runtime.block import Header, header_hash
+from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.proofs.pools import count_replaced, find_milestone
 from solvent.runtime.pallets.proofs.settlements import (
@@ -33,6 +34,8 @@ from solvent.runtime.pallets.proofs.storage import PASSED
 from solvent.runtime.pallets.tasks.spec import first_segment, segment_count
 from solvent.runtime.state import Map, State
 from solvent.runtime.trees import hash_tagged
+from solvent.runtime.vm.check import MAX_INPUTS, bound_distinct, decode_program
+from solvent.runtime.vm.program import MAX_NODES, MAX_PROGRAM_BYTES, Input
 
 TASK_MAPS: tuple[Map[bytes, Any], ...] = (
     tasks.TASKS,
@@ -79,6 +82,8 @@ class SettledTask:
         5, and if the certificate leaves it out.
     :ivar replaced: How many drawn verifiers declined, fell silent, missed a deadline or were refuted; 0 if unknown.
     :ivar matches_record: Whether ``checkpoints``, ``replays`` and ``stake`` are those that ``record`` is the hash of.
+    :ivar recomputes: Whether it has the option ``recompute``.
+    :ivar is_deep: Whether one of its programs is deep. None if that depends on one which the certificate lacks.
     """
 
     id: bytes
@@ -94,6 +99,13 @@ class SettledTask:
     drawn: proofs.DrawnPool | None = None
     replaced: int = 0
     matches_record: bool = False
+    recomputes: bool = False
+    is_deep: bool | None = None
+
+    @property
+    def is_pool_upper_bound(self) -> bool:
+        """Whether its pool may count verifiers with too little memory: the chain schedules no deep program."""
+        return self.recomputes and bool(self.is_deep)
 
     @property
     def spec(self) -> tasks.TaskSpec:
@@ -128,6 +140,11 @@ class Certified:
         """The task whose model is certified."""
         return next(iter(self.lineage.values()))
 
+    @property
+    def has_deep_program(self) -> bool:
+        """Whether it has a program that no runtime version before 7 accepts."""
+        return any(task.is_deep for task in self.lineage.values())
+
     def list_lacking(self, settled: SettledTask) -> list[str]:
         """Return the names of the parts of a full certificate that are missing for a task."""
         has_programs = all(root in self.programs for root in list_programs(settled.spec))
@@ -150,7 +167,31 @@ def verify_evidence(evidence: Evidence) -> Certified:
     require(len(evidence.programs) <= len(named), "the certificate has more programs than its tasks name")
     programs = {hash_program(data): data for data in evidence.programs}
     require(programs.keys() <= named, "a program in the certificate is not one that its tasks name")
-    return Certified(chain, lineage, programs)
+    return Certified(chain, _mark_deep(lineage, programs), programs)
+
+
+def _mark_deep(lineage: Mapping[bytes, SettledTask], programs: Mapping[bytes, bytes]) -> dict[bytes, SettledTask]:
+    deep = {root for root, data in programs.items() if _is_deep(data)}
+    marked = dict(lineage)
+    for name, task in lineage.items():
+        roots = set(list_programs(task.spec))
+        is_deep = not roots.isdisjoint(deep)
+        if is_deep or roots <= programs.keys():
+            marked[name] = replace(task, is_deep=is_deep)
+    return marked
+
+
+def _is_deep(data: bytes) -> bool:
+    """Return `CheckedProgram.is_deep` without a check, and mostly without decoding."""
+    if len(data) > MAX_PROGRAM_BYTES:
+        return True
+    if bound_distinct(data) <= MAX_NODES and data.count(Input.__name__.encode()) <= MAX_INPUTS:
+        return False
+    try:
+        program = decode_program(data)
+    except ProgramError:  # its check names the task and the fault
+        return False
+    return len(program.nodes) > MAX_NODES or len(program.inputs) > MAX_INPUTS
 
 
 def hash_program(data: bytes) -> bytes:
@@ -231,6 +272,7 @@ def _read_task(state: State, name: bytes, copy: Archived | None) -> SettledTask:
         )
     result = proofs.RESULTS.get(state, name)
     drawn = _read_pool(state, name)
+    options = tasks.options_of(state, name)
     return SettledTask(
         id=name,
         task=task,
@@ -241,10 +283,11 @@ def _read_task(state: State, name: bytes, copy: Archived | None) -> SettledTask:
         checkpoints=proof.checkpoints if proof else None,
         replays=replays,
         stake=settlement.stake if settlement else None,
-        base_url=tasks.options_of(state, name).base_url,
+        base_url=options.base_url,
         drawn=drawn,
         replaced=max(count_replaced(board) if board else 0, drawn.replaced if drawn else 0),
         matches_record=_has_permanent_hash(settlement, proof, permanent),
+        recomputes=options.recompute,
     )
 
 

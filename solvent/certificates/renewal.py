@@ -197,6 +197,7 @@ def _list_lasting(settled: SettledTask) -> tuple[object, ...]:
         settled.is_private,
         settled.is_audited,
         settled.base_url,
+        settled.recomputes,
     )
 
 

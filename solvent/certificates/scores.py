@@ -65,6 +65,8 @@ PREDICATE_TYPES = {1: PREDICATE_TYPE, 2: "urn:solvent:evaluation-certificate:v2"
 """The types of statements, by the version of `compute_metrics` that gives their metrics."""
 SKIP_PREDICATE_TYPE = "urn:solvent:evaluation-certificate:v3"
 """The metrics of v2, with evidence that skips validator sets."""
+DEEP_PREDICATE_TYPE = "urn:solvent:evaluation-certificate:v4"
+"""That of v3, with a deep program, which readers of v3 would call malformed."""
 MAX_EVALUATIONS = 64
 CELL_BYTES = 4
 MAX_RESULTS_BYTES = 3 * CELL_BYTES * MAX_CELLS
@@ -226,9 +228,15 @@ def _build_document(score: Score) -> dict[str, Any]:
     return {
         "_type": STATEMENT_TYPE,
         "subject": _build_subject(score.path, score.results),
-        "predicateType": SKIP_PREDICATE_TYPE if score.certified.chain.has_skips else PREDICATE_TYPES[score.version],
+        "predicateType": _choose_type(score),
         "predicate": predicate,
     }
+
+
+def _choose_type(score: Score) -> str:
+    if score.certified.has_deep_program:
+        return DEEP_PREDICATE_TYPE
+    return SKIP_PREDICATE_TYPE if score.certified.chain.has_skips else PREDICATE_TYPES[score.version]
 
 
 def _build_subject(statement_path: str, results: bytes) -> list[dict[str, Any]]:
@@ -238,10 +246,10 @@ def _build_subject(statement_path: str, results: bytes) -> list[dict[str, Any]]:
 def read_statement(folder: Path, path: str) -> ScoreStatement:
     """Parse the statement at a path of a stranger's folder. Raises `InvalidCertificate`."""
     document, evidence = split_statement(read_file(folder, path, MAX_BYTES))
-    known_types = (*PREDICATE_TYPES.values(), SKIP_PREDICATE_TYPE)
+    known_types = (*PREDICATE_TYPES.values(), SKIP_PREDICATE_TYPE, DEEP_PREDICATE_TYPE)
     is_known = document.keys() == STATEMENT_KEYS and document["predicateType"] in known_types
     if not is_known:
-        raise NotChecked(f"it is not of type {PREDICATE_TYPE}, v2 or v3; a later release of Solvent may read it")
+        raise NotChecked(f"it is not of type {PREDICATE_TYPE} to v4; a later release of Solvent may read it")
     require(path == name_statement(evidence.task), "it is not named after its task")
     return ScoreStatement(path, document, evidence)
 

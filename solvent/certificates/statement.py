@@ -32,6 +32,8 @@ POOL_PREDICATE_TYPE = "urn:solvent:training-certificate:v2"
 """The same layout, with a ``pool`` for each task that has one. Other certificates keep the type that 0.4.0 reads."""
 SKIP_PREDICATE_TYPE = "urn:solvent:training-certificate:v3"
 """The layout of v2, with evidence that skips validator sets."""
+DEEP_PREDICATE_TYPE = "urn:solvent:training-certificate:v4"
+"""That of v3, with a deep program, which readers of v3 would call malformed. A pool may have ``upper_bound``."""
 MAX_BYTES = 24 * 2**20
 """The largest certificate that is read."""
 WIDE_FIELDS = ("seed", "price_limit")
@@ -62,6 +64,8 @@ def encode_statement(digests: Mapping[str, str], certified: Certified, evidence:
 
 def _choose_type(certified: Certified) -> str:
     """Return the earliest type that can state a certificate, so that as many releases as possible read it."""
+    if certified.has_deep_program:
+        return DEEP_PREDICATE_TYPE
     if certified.chain.has_skips:
         return SKIP_PREDICATE_TYPE
     has_pool = any(task.drawn for task in certified.lineage.values())
@@ -74,9 +78,10 @@ def parse_statement(text: bytes) -> Statement:
     plain, encoded = _split_evidence(text)
     document = parse_object(plain, CERTIFICATE_FILE)
     require(document.get("_type") == STATEMENT_TYPE, f"{CERTIFICATE_FILE} is not an in-toto Statement of version 1")
-    if document.get("predicateType") not in (PREDICATE_TYPE, POOL_PREDICATE_TYPE, SKIP_PREDICATE_TYPE):
+    known_types = (PREDICATE_TYPE, POOL_PREDICATE_TYPE, SKIP_PREDICATE_TYPE, DEEP_PREDICATE_TYPE)
+    if document.get("predicateType") not in known_types:
         raise NotChecked(
-            f"{CERTIFICATE_FILE} is not of type {PREDICATE_TYPE}, v2 or v3; a later release of Solvent may read it"
+            f"{CERTIFICATE_FILE} is not of type {PREDICATE_TYPE} to v4; a later release of Solvent may read it"
         )
     require(
         document.keys() == STATEMENT_KEYS,
@@ -176,7 +181,7 @@ def _describe_task(settled: SettledTask) -> dict[str, Any]:
         "replays": None if settled.replays is None else replays,
     }
     if settled.drawn is not None:
-        claims["pool"] = render_drawn(settled.drawn)
+        claims["pool"] = render_drawn(settled.drawn, settled.is_pool_upper_bound)
     return claims
 
 
