@@ -97,7 +97,7 @@ class Context:
     fees: int = 0
     """The fees and tips taken so far, which the treasury pallet pays out when the block ends."""
     programs: set[bytes] = field(default_factory=set)
-    """The programs whose validation this block's weight already includes."""
+    """The programs whose reading this block's weight already includes."""
     is_weighed: bool = False
     """Whether the running call has a ``load``, which has counted its state-dependent work in advance."""
     retry_deadline: Callable[[State], None] | None = None

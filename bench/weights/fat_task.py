@@ -15,6 +15,7 @@ from solvent.ml.dispute.reference import Inputs
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, state_tree, tensor_root
 from solvent.runtime.pallets import proofs, system, tasks, workers
+from solvent.runtime.pallets.tasks.programs import put_program
 from solvent.runtime.pallets.tasks.tolerance import audit_work, derive_programs
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
@@ -213,8 +214,8 @@ def put_task(
     tasks.TASKS.put(state, name, task)
     tasks.NEEDS.put(state, name, REQUIRED_VERSION)
     tasks.FOOTPRINTS.put(state, name, tasks.compute_footprint(spec, (checked(program), checked(init))))
-    for root, data in named.items():
-        tasks.PROGRAMS.put(state, root, data)
+    for data in named.values():
+        put_program(state, data)
     give_held(state, SUBMITTER, BOND, {tasks.escrow_reason(name): task.escrow})
     if task.solver:
         solver = workers.WORKERS.get(state, (SOLVER, workers.SOLVER))

@@ -7,8 +7,8 @@ from solvent.runtime.dispute.leaf import recipe_of
 from solvent.runtime.dispute.moves import Level, Phase
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.trees import FAN_LEVELS, depth_of
-from solvent.runtime.vm.check import CheckedProgram
-from solvent.runtime.vm.gas import BYTE_OVERHEAD, step_time
+from solvent.runtime.vm.gas import BYTE_OVERHEAD, plain_step_time
+from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.instructions import GROUP
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.operators import OPERATORS
@@ -28,7 +28,7 @@ def descent_moves(width: int) -> int:
     return 2 * -(-depth_of(width) // FAN_LEVELS)
 
 
-def maximum_moves(checked: CheckedProgram, job: Job) -> int:
+def maximum_moves(checked: ProgramView, job: Job) -> int:
     """Return the most moves that any dispute of a job can take, by both sides together."""
     to_state = 1 + descent_moves(job.steps + 1)
     to_value = 1 + descent_moves(checked.step_width)
@@ -37,7 +37,7 @@ def maximum_moves(checked: CheckedProgram, job: Job) -> int:
     return to_state + to_value + max([in_pack, *in_values])
 
 
-def element_moves(checked: CheckedProgram, value: int) -> int:
+def element_moves(checked: ProgramView, value: int) -> int:
     """Return the most moves from a disputed value to the end."""
     to_element = descent_moves(chunk_count(checked.values[value].bytes)) + 2
     groups = _longest_recipe(checked, value)
@@ -45,16 +45,16 @@ def element_moves(checked: CheckedProgram, value: int) -> int:
     return to_element + to_group + LEAF_MOVES
 
 
-def _longest_recipe(checked: CheckedProgram, value: int) -> int:
+def _longest_recipe(checked: ProgramView, value: int) -> int:
     """Return the number of groups in a value's longest recipe. An input's recipe is one instruction."""
     node, output = checked.producer(value)
     if node < 0:
         return 1
-    operator = OPERATORS[checked.program.nodes[node].op]
+    operator = OPERATORS[checked.nodes[node].op]
     return operator.groups(checked.application(node), output)
 
 
-def replay_gas(checked: CheckedProgram, game: Game) -> int:
+def replay_gas(checked: ProgramView, game: Game) -> int:
     """Return the scalar operations that a party must replay before it can move after a root; 0 between roots.
 
     The states of a segment need all of its steps, and the values of one step all steps before it.
@@ -66,7 +66,7 @@ def replay_gas(checked: CheckedProgram, game: Game) -> int:
     return 0
 
 
-def replay_time(checked: CheckedProgram, game: Game, recomputation: int | None = None) -> int:
+def replay_time(checked: ProgramView, game: Game, recomputation: int | None = None) -> int:
     """Return the time that a party needs to replay and hash before the due move, in scalar operations.
 
     The trace of one element is interpreted, operation by operation.
@@ -77,25 +77,25 @@ def replay_time(checked: CheckedProgram, game: Game, recomputation: int | None =
     return _replay_time(checked, game, checked.gas + (recomputation or 0), recomputation is not None)
 
 
-def replay_overhead(checked: CheckedProgram, game: Game, recomputation: int | None = None) -> int:
+def replay_overhead(checked: ProgramView, game: Game, recomputation: int | None = None) -> int:
     """Return the part of `replay_time` that is not spent in kernels: hashing, interpreting, and beginning steps."""
     return _replay_time(checked, game, 0, recomputation is not None)
 
 
-def _replay_time(checked: CheckedProgram, game: Game, kernel_time: int, recomputes: bool) -> int:
+def _replay_time(checked: ProgramView, game: Game, kernel_time: int, recomputes: bool) -> int:
     """Return `replay_time` for steps whose kernels take ``kernel_time``."""
     if game.phase not in (Phase.SEGMENT_ROOT, Phase.STEP_ROOT, Phase.TRACE_ROOT) and not recomputes:
         return 0
-    step = step_time(checked) - checked.gas + kernel_time
+    step = plain_step_time(checked.summary) - checked.gas + kernel_time
     if game.phase is Phase.SEGMENT_ROOT:
         return step * game.claim.job.steps
     if game.phase is Phase.STEP_ROOT:
-        return step * game.step + BYTE_OVERHEAD * checked.value_bytes
+        return step * game.step + BYTE_OVERHEAD * checked.summary.value_bytes
     time = 0
     if game.phase is Phase.TRACE_ROOT:
         time = INTERPRETED_OPERATION * GROUP * _longest_recipe(checked, game.value)
     if recomputes and _opens_values(checked, game):
-        time += step * (game.step + 1) + BYTE_OVERHEAD * max(kind.bytes for kind in dict.fromkeys(checked.values))
+        time += step * (game.step + 1) + BYTE_OVERHEAD * checked.summary.largest_value
     return time
 
 
@@ -105,7 +105,7 @@ def is_first_reveal(game: Game) -> bool:
     return game.phase is Phase.REVEAL and cursor.level in ROOT_PHASES and cursor.height == depth_of(cursor.width)
 
 
-def _opens_values(checked: CheckedProgram, game: Game) -> bool:
+def _opens_values(checked: ProgramView, game: Game) -> bool:
     """Return whether the due move, or the answer to it, is the first to need a part of a value or the next state."""
     cursor = game.cursor
     if game.phase is Phase.REVEAL:

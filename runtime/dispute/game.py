@@ -49,7 +49,7 @@ from solvent.runtime.dispute.moves import (
 )
 from solvent.runtime.dispute.records import NO_HASH, Cursor, Descent, Game, Verdict
 from solvent.runtime.trees import FAN_LEVELS, depth_of, real_width, root_of_descendants, verify_path
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.job import Claim
 from solvent.runtime.vm.types import read_element
 
@@ -89,7 +89,7 @@ def turn(game: Game) -> Party:
     return TURN[game.phase]
 
 
-def validate_move(game: Game, checked: CheckedProgram, move: Move, mover: Party) -> None:
+def validate_move(game: Game, checked: ProgramView, move: Move, mover: Party) -> None:
     """Raise `InvalidMove` unless ``move`` is of the kind that is due, from the party that is due, and not too large."""
     if checked.root != game.claim.job.program:
         raise InvalidMove(f"the dispute is about program {game.claim.job.program.hex()}, not {checked.root.hex()}")
@@ -102,13 +102,13 @@ def validate_move(game: Game, checked: CheckedProgram, move: Move, mover: Party)
         raise InvalidMove(f"the move has {size} bytes; at most {MAX_MOVE_BYTES} are allowed")
 
 
-def apply_move(game: Game, checked: CheckedProgram, move: Move, mover: Party) -> Game | Verdict:
+def apply_move(game: Game, checked: ProgramView, move: Move, mover: Party) -> Game | Verdict:
     """Return the game after a legal move, or the verdict it leads to. Raises `InvalidMove` and changes nothing else."""
     validate_move(game, checked, move, mover)
     return _APPLY[game.phase](game, checked, move)
 
 
-def _apply_segment_root(game: Game, checked: CheckedProgram, move: SegmentRoot) -> Game | Verdict:
+def _apply_segment_root(game: Game, checked: ProgramView, move: SegmentRoot) -> Game | Verdict:
     """Check that the tree leads from the job's start to the claimed end, and begin to descend it."""
     job = game.claim.job
     _require_leaf(move.root, job.steps + 1, 0, job.start, move.first_path, "the job's start state")
@@ -116,7 +116,7 @@ def _apply_segment_root(game: Game, checked: CheckedProgram, move: SegmentRoot) 
     return _enter_tree(replace(game, segment_root=move.root), checked, Level.SEGMENT, move.root, job.steps + 1)
 
 
-def _apply_step_root(game: Game, checked: CheckedProgram, move: StepRoot) -> Game | Verdict:
+def _apply_step_root(game: Game, checked: ProgramView, move: StepRoot) -> Game | Verdict:
     """Check the states before and after the disputed step, and begin to descend its values."""
     width = checked.step_width
     _require_leaf(move.root, width, width - 1, game.after, move.last_path, "the claimed state after the step")
@@ -127,7 +127,7 @@ def _apply_step_root(game: Game, checked: CheckedProgram, move: StepRoot) -> Gam
     return _enter_tree(game, checked, Level.STEP, move.root, width)
 
 
-def _apply_trace_root(game: Game, checked: CheckedProgram, move: TraceRoot) -> Game | Verdict:
+def _apply_trace_root(game: Game, checked: ProgramView, move: TraceRoot) -> Game | Verdict:
     """Check that the trace leads from the recipe's constants to the claimed element, and begin to descend it."""
     recipe = recipe_of(game, checked)
     groups = recipe.groups
@@ -140,7 +140,7 @@ def _apply_trace_root(game: Game, checked: CheckedProgram, move: TraceRoot) -> G
     return _enter_tree(replace(game, trace_root=move.root), checked, Level.TRACE, move.root, groups + 1)
 
 
-def _apply_reveal(game: Game, checked: CheckedProgram, move: Reveal) -> Game:
+def _apply_reveal(game: Game, checked: ProgramView, move: Reveal) -> Game:
     """Check that the revealed nodes hash to the disputed one."""
     cursor = game.cursor
     count = real_width(cursor.width, cursor.height, cursor.index)
@@ -151,7 +151,7 @@ def _apply_reveal(game: Game, checked: CheckedProgram, move: Reveal) -> Game:
     return replace(game, phase=Phase.SELECT, revealed=move.nodes)
 
 
-def _apply_select(game: Game, checked: CheckedProgram, move: Select) -> Game | Verdict:
+def _apply_select(game: Game, checked: ProgramView, move: Select) -> Game | Verdict:
     """Move the cursor to the revealed node that the challenger disputes."""
     cursor = game.cursor
     if move.position >= len(game.revealed):
@@ -165,7 +165,7 @@ def _apply_select(game: Game, checked: CheckedProgram, move: Select) -> Game | V
     return replace(game, phase=Phase.REVEAL) if height else _reach_leaf(game, checked)
 
 
-def _apply_chunk(game: Game, checked: CheckedProgram, move: PostChunk) -> Game:
+def _apply_chunk(game: Game, checked: ProgramView, move: PostChunk) -> Game:
     """Check that the posted chunk hashes to the disputed leaf."""
     total = checked.values[game.value].bytes
     expected = min(CHUNK_BYTES, total - game.cursor.index * CHUNK_BYTES)
@@ -176,7 +176,7 @@ def _apply_chunk(game: Game, checked: CheckedProgram, move: PostChunk) -> Game:
     return replace(game, phase=Phase.ELEMENT, chunk=move.chunk)
 
 
-def _apply_element(game: Game, checked: CheckedProgram, move: SelectElement) -> Game:
+def _apply_element(game: Game, checked: ProgramView, move: SelectElement) -> Game:
     """Record the disputed element and its claimed bits. A recipe of one group needs no trace."""
     size = ITEM_BYTES[checked.values[game.value].dtype]
     if move.element >= len(game.chunk) // size:
@@ -189,7 +189,7 @@ def _apply_element(game: Game, checked: CheckedProgram, move: SelectElement) -> 
     return replace(game, phase=Phase.GROUP, group=1)
 
 
-def _apply_group(game: Game, checked: CheckedProgram, move: PostGroup) -> Game | Verdict:
+def _apply_group(game: Game, checked: ProgramView, move: PostGroup) -> Game | Verdict:
     """Check the posted registers against the trace, and execute the group."""
     recipe = recipe_of(game, checked)
     groups = recipe.groups
@@ -215,25 +215,25 @@ def _apply_group(game: Game, checked: CheckedProgram, move: PostGroup) -> Game |
     return replace(game, phase=Phase.OPERAND)
 
 
-def _apply_operand(game: Game, checked: CheckedProgram, move: SelectOperand) -> Game:
+def _apply_operand(game: Game, checked: ProgramView, move: SelectOperand) -> Game:
     """Record the operand that the defender must open."""
     if move.operand >= len(game.operands):
         raise InvalidMove(f"operand {move.operand} is out of range: {len(game.operands)} were posted")
     return replace(game, phase=Phase.OPENING, operand=move.operand)
 
 
-def _apply_opening(game: Game, checked: CheckedProgram, move: OpenOperand) -> Verdict:
+def _apply_opening(game: Game, checked: ProgramView, move: OpenOperand) -> Verdict:
     return judge_operand(game, checked, move)
 
 
-def _apply_pack_opening(game: Game, checked: CheckedProgram, move: OpenValue) -> Verdict:
+def _apply_pack_opening(game: Game, checked: ProgramView, move: OpenValue) -> Verdict:
     """Check the opened value against the step's tree, and compare it with the next state's leaf."""
     _, value, _ = checked.state[game.cursor.index]
     _require_leaf(game.step_root, checked.step_width, value, move.tensor, move.tensor_path, "the packed value")
     return judge_pack(game, checked, move.tensor)
 
 
-_APPLY: dict[Phase, Callable[[Game, CheckedProgram, Any], Game | Verdict]] = {
+_APPLY: dict[Phase, Callable[[Game, ProgramView, Any], Game | Verdict]] = {
     Phase.SEGMENT_ROOT: _apply_segment_root,
     Phase.STEP_ROOT: _apply_step_root,
     Phase.TRACE_ROOT: _apply_trace_root,
@@ -253,14 +253,14 @@ def _require_leaf(root: Hash, width: int, index: int, leaf: Hash, path: tuple[Ha
         raise InvalidMove(f"the Merkle path does not prove {what} as leaf {index} of {width} under {root.hex()}")
 
 
-def _enter_tree(game: Game, checked: CheckedProgram, level: Level, root: Hash, width: int) -> Game | Verdict:
+def _enter_tree(game: Game, checked: ProgramView, level: Level, root: Hash, width: int) -> Game | Verdict:
     """Move the cursor to the root of a tree. In a tree of one leaf, that is already the leaf."""
     height = depth_of(width)
     game = replace(game, phase=Phase.REVEAL, cursor=Cursor(level=level, width=width, height=height, index=0, node=root))
     return game if height else _reach_leaf(game, checked)
 
 
-def _reach_leaf(game: Game, checked: CheckedProgram) -> Game | Verdict:
+def _reach_leaf(game: Game, checked: ProgramView) -> Game | Verdict:
     """Record the finished descent, and advance to the phase or tree that its leaf leads to."""
     cursor = game.cursor
     game = replace(game, trail=(*game.trail, Descent(level=cursor.level, width=cursor.width, leaf=cursor.index)))

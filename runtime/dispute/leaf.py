@@ -15,7 +15,7 @@ from solvent.runtime.dispute.moves import MAX_OPERANDS, InvalidMove, OpenOperand
 from solvent.runtime.dispute.records import Evidence, Game, Operation, Reason, Verdict
 from solvent.runtime.errors import VmHalt
 from solvent.runtime.trees import verify_path
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.instructions import Address, Recipe
 from solvent.runtime.vm.interpreter import Executed, GroupResult, run_group
 from solvent.runtime.vm.opcodes import Registers
@@ -45,12 +45,12 @@ def global_step(game: Game) -> int:
     return game.claim.job.first_step + game.step - 1
 
 
-def recipe_of(game: Game, checked: CheckedProgram) -> Recipe:
+def recipe_of(game: Game, checked: ProgramView) -> Recipe:
     """Return the recipe of the disputed element."""
     return element_recipe(checked, game.claim.job, global_step(game), game.value, game.element)
 
 
-def holds_element(game: Game, checked: CheckedProgram, registers: bytes) -> bool:
+def holds_element(game: Game, checked: ProgramView, registers: bytes) -> bool:
     """Return whether ``registers`` are well formed, and their register 0 is the claimed element."""
     try:
         held = Registers.from_bytes(registers)
@@ -69,7 +69,7 @@ def validate_group(game: Game, move: PostGroup, groups: int) -> None:
         raise InvalidMove(f"the group has {len(move.operands)} operands; at most {MAX_OPERANDS} are allowed")
 
 
-def judge_group(game: Game, checked: CheckedProgram, after: bytes | None) -> Verdict | None:
+def judge_group(game: Game, checked: ProgramView, after: bytes | None) -> Verdict | None:
     """Run the disputed group on the posted operands, and return the verdict.
 
     Return None if the result is as claimed and there are operands: the challenger must then dispute one of them.
@@ -93,12 +93,12 @@ def judge_group(game: Game, checked: CheckedProgram, after: bytes | None) -> Ver
     return Verdict(winner=Party.CHALLENGER, reason=Reason.WRONG_RESULT, evidence=evidence, trail=game.trail)
 
 
-def operand_address(game: Game, checked: CheckedProgram) -> tuple[Address, str]:
+def operand_address(game: Game, checked: ProgramView) -> tuple[Address, str]:
     """Return the address and dtype of the disputed operand, as far as the operands before it are right."""
     return _run(game, checked).addresses[game.operand]
 
 
-def judge_operand(game: Game, checked: CheckedProgram, move: OpenOperand) -> Verdict:
+def judge_operand(game: Game, checked: ProgramView, move: OpenOperand) -> Verdict:
     """Compare the disputed operand with what the defender opens. Raises `InvalidMove` if its proof is invalid."""
     result = _run(game, checked)
     address, dtype = result.addresses[game.operand]
@@ -119,7 +119,7 @@ def judge_operand(game: Game, checked: CheckedProgram, move: OpenOperand) -> Ver
     return Verdict(winner=Party.DEFENDER, reason=Reason.OPERAND_CONFIRMED, evidence=evidence, trail=game.trail)
 
 
-def judge_pack(game: Game, checked: CheckedProgram, tensor: Hash) -> Verdict:
+def judge_pack(game: Game, checked: ProgramView, tensor: Hash) -> Verdict:
     """Compare one leaf of the claimed next state with the value that the program packs there."""
     index = game.cursor.index
     if checked.state:
@@ -148,7 +148,7 @@ def judge_pack(game: Game, checked: CheckedProgram, tensor: Hash) -> Verdict:
     return Verdict(winner=Party.CHALLENGER, reason=Reason.WRONG_PACK, evidence=evidence, trail=game.trail)
 
 
-def source_of(game: Game, checked: CheckedProgram, address: Address) -> Source:
+def source_of(game: Game, checked: ProgramView, address: Address) -> Source:
     """Return the tree and leaf at which an address of the disputed step can be opened."""
     job = game.claim.job
     tensor = address.tensor
@@ -198,7 +198,7 @@ def _validate_opening(source: Source, index: int, move: OpenOperand) -> None:
         )
 
 
-def _run(game: Game, checked: CheckedProgram) -> GroupResult:
+def _run(game: Game, checked: ProgramView) -> GroupResult:
     registers = Registers.from_bytes(game.registers)
     return run_group(recipe_of(game, checked), game.group, registers, game.operands)
 
@@ -212,15 +212,15 @@ def _operation(executed: Executed) -> Operation:
     return Operation(opcode=executed.opcode.name, operands=operands, result=_hexadecimal(executed.result))
 
 
-def _operator_name(game: Game, checked: CheckedProgram) -> str:
+def _operator_name(game: Game, checked: ProgramView) -> str:
     node, _ = checked.producer(game.value)
     if node >= 0:
-        return checked.program.nodes[node].op
-    source = checked.program.inputs[game.value]
+        return checked.nodes[node].op
+    source = checked.inputs[game.value]
     return f"{source.kind} {source.name}"
 
 
-def _evidence_at(game: Game, checked: CheckedProgram) -> Evidence:
+def _evidence_at(game: Game, checked: ProgramView) -> Evidence:
     """Return evidence that names the disputed element, and no operation."""
     claimed = _hexadecimal(scalar_of(checked.values[game.value].dtype, game.bits))
     return Evidence(
@@ -238,7 +238,7 @@ def _evidence_at(game: Game, checked: CheckedProgram) -> Evidence:
     )
 
 
-def _evidence_of_operation(game: Game, checked: CheckedProgram, result: GroupResult, number: int) -> Evidence:
+def _evidence_of_operation(game: Game, checked: ProgramView, result: GroupResult, number: int) -> Evidence:
     """Return evidence about operation ``number`` of the executed group."""
     log = tuple(_operation(executed) for executed in result.log)
     operation = recipe_of(game, checked).group_range(game.group)[number]
@@ -253,9 +253,7 @@ def _evidence_of_operation(game: Game, checked: CheckedProgram, result: GroupRes
     )
 
 
-def _evidence_of_result(
-    game: Game, checked: CheckedProgram, result: GroupResult, claimed: Registers | None
-) -> Evidence:
+def _evidence_of_result(game: Game, checked: ProgramView, result: GroupResult, claimed: Registers | None) -> Evidence:
     """Return evidence about the last write to the first register in which claim and computation differ."""
     if claimed is None:
         return _evidence_of_operation(game, checked, result, len(result.log) - 1)

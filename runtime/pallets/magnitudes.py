@@ -16,8 +16,8 @@ from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context, Pallet
 from solvent.runtime.pallets import disputes, proofs, tasks
 from solvent.runtime.pallets.proofs import Proof
-from solvent.runtime.pallets.reports.calls import weigh_audit_reveal
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.state import State
+from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.job import Claim
 from solvent.runtime.vm.tolerance import magnitude_claim, magnitude_program
 from solvent.runtime.weights import CALLS
@@ -54,8 +54,24 @@ def _reveal_weight(args: Reveal) -> int:
     return CALLS["magnitudes.reveal"] + CALLS["magnitudes.reveal.root"] * (len(args.start) + len(args.end))
 
 
-# The load counts the comparison of an audit's states; the program that is checked here is smaller.
-@PALLET.call(weight=_reveal_weight, operational=disputes.may_reveal, load=weigh_audit_reveal, free=disputes.may_reveal)
+def _weigh_programs(state: State, args: Reveal) -> int:
+    """Return the weight of reading the training's tensors, and of checking the magnitude program.
+
+    That one does not exist yet, so the larger comparison of an audit's states stands for it.
+    """
+    commitment = disputes.COMMITMENTS.get(state, args.number)
+    if commitment is None:
+        return 0
+    task = tasks.TASKS.get(state, commitment.task)
+    programs = tasks.AUDIT_PROGRAMS.get(state, commitment.task)
+    if task is None or programs is None:
+        return 0
+    training = task.spec.program
+    reading = tasks.weigh_program(state, training) + tasks.weigh_tensors(state, training)
+    return reading + tasks.weigh_check(state, programs.distance)
+
+
+@PALLET.call(weight=_reveal_weight, operational=disputes.may_reveal, load=_weigh_programs, free=disputes.may_reveal)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     """Reveal a challenge of a segment's magnitude during the hearing, and open the dispute."""
     commitment = disputes.require_commitment(ctx, args.number, origin)
@@ -74,7 +90,7 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     disputes.start(ctx, commitment.task, disputes.MAGNITUDE, args.segment, claim, origin, task.solver)
 
 
-def build_claim(training: CheckedProgram, program: bytes, proof: Proof, args: Reveal) -> Claim:
+def build_claim(training: ProgramView, program: bytes, proof: Proof, args: Reveal) -> Claim:
     """Return the solver's claim about a segment's magnitude. Raises `WrongTensors`."""
     for roots, checkpoint in ((args.start, args.segment - 1), (args.end, args.segment)):
         if len(roots) != len(training.state) or tasks.state_root_of(training, roots) != proof.checkpoints[checkpoint]:

@@ -28,9 +28,10 @@ from solvent.runtime.crypto import from_ss58
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context, EventRecord, InvariantBroken, Pallet
 from solvent.runtime.parameter_migration import migrate_parameters
-from solvent.runtime.parameters import DEV, PARTS, Parameters
+from solvent.runtime.parameters import DEV, PARTS, TESTNET, Parameters
 from solvent.runtime.state import Map, State, Value
 from solvent.runtime.trees import hash_tagged
+from solvent.runtime.vm.program import MAX_EXACT_INPUTS
 from solvent.runtime.weights import CALLS
 
 PALLET = Pallet("system")
@@ -262,6 +263,22 @@ def raise_capacity(state: State) -> None:
         name: value for name, value in CAPACITY.items() if getattr(network.market, name) == getattr(DEV.market, name)
     }
     PARAMETERS.put(state, replace(network, market=replace(network.market, **raised)))
+
+
+@PALLET.on_upgrade(7)
+def admit_deep_programs(state: State) -> None:
+    """Give a development chain the block weight of other chains, and let a placement hold a deep program's state.
+
+    Limits that the network has chosen itself are kept.
+    """
+    network = PARAMETERS.get(state)
+    block = network.block
+    blobs = network.blobs
+    if block.instant_finality and block.weight_limit == DEV.block.weight_limit:
+        block = replace(block, weight_limit=TESTNET.block.weight_limit)
+    if blobs.maximum_items == DEV.blobs.maximum_items:
+        blobs = replace(blobs, maximum_items=MAX_EXACT_INPUTS)
+    PARAMETERS.put(state, replace(network, block=block, blobs=blobs))
 
 
 @PALLET.genesis

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
-from solvent.runtime.codec import decode, encode
+from solvent.runtime.codec import U32, U63, Record, decode, encode
 from solvent.runtime.commitments import ITEM_BYTES
 from solvent.runtime.errors import CodecError, ProgramError
 from solvent.runtime.trees import hash_tagged
@@ -27,6 +27,7 @@ from solvent.runtime.vm.program import (
     MAX_NODES,
     MAX_PROGRAM_BYTES,
     Input,
+    Named,
     Node,
     Program,
 )
@@ -35,6 +36,8 @@ from solvent.runtime.vm.types import TensorType
 PROGRAM_VERSION = 1
 MAX_INPUTS = 4096
 MAX_NAME = 128
+MAX_OPERANDS = 64
+"""More inputs than any operator takes. A node with more is refused before their types are looked up."""
 MAX_VALUE_BYTES = 1 << 36
 """Bound on the bytes of one value."""
 MAX_STEP_BYTES = 1 << 36
@@ -46,6 +49,8 @@ MAX_GAS = (1 << 63) - 1
 
 _NODE = encode(Node(op="", attributes=(), inputs=()))[1:6]
 """What every encoded node has in it once: its tag."""
+_INPUT = encode(Input(kind="", name="", dtype="", shape=()))[1:6]
+_NAMED = encode(Named(name="", value=0))[1:6]
 
 StateEntry = tuple[str, int, TensorType]
 """(name, value number, type) of one tensor of a state."""
@@ -53,6 +58,37 @@ StateEntry = tuple[str, int, TensorType]
 
 class TooManyDistinct(ProgramError):
     """A check stopped at more distinct nodes than its caller allowed. The program may be valid."""
+
+
+class Summary(Record):
+    """The counts and totals of a checked program."""
+
+    encoded_bytes: U32
+    """The length of its encoding."""
+    inputs: U32
+    """The number of its inputs."""
+    nodes: U32
+    """The number of its nodes."""
+    distinct_nodes: U32
+    """How many of those are distinct."""
+    values: U32
+    """The number of its values: the inputs, and the outputs of all nodes."""
+    type_bytes: U32
+    """The bytes that the distinct types of those take in its index."""
+    tensors: U32
+    """The tensors of the state that it leaves."""
+    start_tensors: U32
+    """The tensors of the state that it reads."""
+    gas: U63
+    """The scalar operations of one step."""
+    value_bytes: U63
+    """The bytes of all values together."""
+    input_bytes: U63
+    """The bytes of all inputs together."""
+    state_bytes: U63
+    """The bytes of the state that it leaves."""
+    largest_value: U63
+    """The bytes of its largest value."""
 
 
 @dataclass(frozen=True)
@@ -79,8 +115,37 @@ class CheckedProgram:
     @property
     def is_deep(self) -> bool:
         """Whether it is beyond `MAX_NODES`, `MAX_INPUTS` or `MAX_PROGRAM_BYTES`, and so has the feature `DEEP`."""
-        nodes, inputs = len(self.program.nodes), len(self.program.inputs)
-        return nodes > MAX_NODES or inputs > MAX_INPUTS or self.encoded_bytes > MAX_PROGRAM_BYTES
+        return exceeds_common_limits(self.program, self.encoded_bytes)
+
+    @property
+    def inputs(self) -> tuple[Input, ...]:
+        """What a step reads."""
+        return self.program.inputs
+
+    @property
+    def nodes(self) -> tuple[Node, ...]:
+        """The operator applications."""
+        return self.program.nodes
+
+    @cached_property
+    def summary(self) -> Summary:
+        """Its counts and totals."""
+        sizes = {kind: kind.bytes for kind in dict.fromkeys(self.values)}
+        return Summary(
+            encoded_bytes=self.encoded_bytes,
+            inputs=len(self.inputs),
+            nodes=len(self.nodes),
+            distinct_nodes=self.distinct_nodes,
+            values=len(self.values),
+            type_bytes=sum([1 + len(encode(kind)) for kind in sizes]),
+            tensors=len(self.state),
+            start_tensors=len(self.start_state),
+            gas=self.gas,
+            value_bytes=self.value_bytes,
+            input_bytes=sum([sizes[kind] for kind in self.values[: len(self.inputs)]]),
+            state_bytes=sum([sizes[kind] for _, _, kind in self.state]),
+            largest_value=max(sizes.values()),
+        )
 
     @cached_property
     def distinct_nodes(self) -> int:
@@ -234,6 +299,28 @@ def bound_distinct(data: bytes) -> int:
     return data.count(_NODE)
 
 
+def bound_records(data: bytes) -> int:
+    """Return an upper bound on the inputs, nodes and outputs of an encoded program, without decoding it."""
+    return data.count(_INPUT) + data.count(_NODE) + data.count(_NAMED)
+
+
+def exceeds_common_limits(program: Program, encoded_bytes: int) -> bool:
+    """Return whether a program of this length is deep."""
+    return len(program.nodes) > MAX_NODES or len(program.inputs) > MAX_INPUTS or encoded_bytes > MAX_PROGRAM_BYTES
+
+
+def encodes_deep_program(data: bytes) -> bool:
+    """Return whether an encoded program is deep, if it is valid. It is decoded only if its tags leave that open."""
+    if len(data) > MAX_PROGRAM_BYTES:
+        return True
+    if data.count(_NODE) <= MAX_NODES and data.count(_INPUT) <= MAX_INPUTS:
+        return False
+    try:
+        return exceeds_common_limits(decode_program(data), len(data))  # names and attributes can spell a tag
+    except ProgramError:
+        return False
+
+
 def check_job(checked: CheckedProgram, job: Job) -> None:
     """Check that a job supplies what its program reads: fields of its samples, and rows and columns of its scalars."""
     require(job.program == checked.root, "the job is about another program")
@@ -294,6 +381,8 @@ class _Tally:
 
     def apply(self, index: int, node: Node) -> _Effect:
         """Check a node, and add its outputs and gas."""
+        if len(node.inputs) > MAX_OPERANDS:
+            raise ProgramError(f"no operator takes {len(node.inputs)} inputs")
         known = self.types
         for value in node.inputs:
             if not 0 <= value < len(known):

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Sequence
 
 from solvent.runtime.codec import U63, Hash, Record, encode
 from solvent.runtime.trees import depth_of, hash_tagged
-from solvent.runtime.vm.check import CheckedProgram
-from solvent.runtime.vm.schedule import require_schedule
+from solvent.runtime.vm.check import CheckedProgram, Summary
+from solvent.runtime.vm.schedule import MOST_WORK, most_launches, require_schedule
 
 GAS_UNIT = 1000
 """Scalar operations in one unit of gas, the unit of prices."""
@@ -113,14 +113,23 @@ def step_time(checked: CheckedProgram, recompute: bool = False) -> int:
     """Return how long a step takes with the state after it hashed, in scalar operations. Gas says what is paid;
     deadlines must also leave room for what costs time but no gas, or a program of many tiny nodes, or of a huge state
     that it hardly touches, would make honest workers late. With ``recompute`` it includes `recomputation_time`."""
-    inputs = sum(kind.bytes for kind in checked.values[: len(checked.program.inputs)])
-    state = sum(kind.bytes for _, _, kind in checked.state)
-    time = checked.gas + STEP_OVERHEAD + NODE_OVERHEAD * len(checked.program.nodes) + BYTE_OVERHEAD * (inputs + state)
+    time = plain_step_time(checked.summary)
     return time + recomputation_time(checked) if recompute else time
 
 
+def plain_step_time(summary: Summary) -> int:
+    """Return `step_time` without recomputation."""
+    moved_bytes = summary.input_bytes + summary.state_bytes
+    return summary.gas + STEP_OVERHEAD + NODE_OVERHEAD * summary.nodes + BYTE_OVERHEAD * moved_bytes
+
+
 def recomputation_time(checked: CheckedProgram) -> int:
-    """Return how much longer a step takes by its schedule, in scalar operations. Raises `ProgramError` without one."""
+    """Return how much longer a step takes by its schedule, in scalar operations. Raises `ProgramError` without one.
+
+    For a deep program it is a bound, which holds for any schedule that it may have.
+    """
+    if checked.is_deep:
+        return (MOST_WORK - 1) * checked.gas + NODE_OVERHEAD * most_launches(checked)
     schedule = require_schedule(checked)
     return max(schedule.gas - checked.gas, 0) + NODE_OVERHEAD * schedule.launches
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from solvent.runtime.commitments import element_count
 from solvent.runtime.errors import VmHalt
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.instructions import (
     Address,
     Instruction,
@@ -25,7 +25,7 @@ from solvent.runtime.vm.shuffle import sample_index
 from solvent.runtime.vm.types import u32
 
 
-def element_recipe(checked: CheckedProgram, job: Job, step: int, value: int, element: int) -> Recipe:
+def element_recipe(checked: ProgramView, job: Job, step: int, value: int, element: int) -> Recipe:
     """Return the recipe of one element of a value at a global step. `VmHalt` when there is no such value or element."""
     if not 0 <= value < len(checked.values):
         raise VmHalt(f"value {value} of a step with {len(checked.values)} values")
@@ -34,9 +34,9 @@ def element_recipe(checked: CheckedProgram, job: Job, step: int, value: int, ele
         raise VmHalt(f"element {element} of value {value}, a {tensor}")
     node, output = checked.producer(value)
     if node >= 0:
-        operator = OPERATORS[checked.program.nodes[node].op]
+        operator = OPERATORS[checked.nodes[node].op]
         return operator.recipe(checked.application(node, step), output, element)
-    kind = checked.program.inputs[value].kind
+    kind = checked.inputs[value].kind
     if kind in ("key", "noise"):
         seed = job.seed if kind == "key" else job.noise
         return straight([Instruction(Opcode.MOVE, 0, (Register(1),))], {1: u32(key_words(seed)[element])})
@@ -44,9 +44,9 @@ def element_recipe(checked: CheckedProgram, job: Job, step: int, value: int, ele
     return straight([Instruction(Opcode.MOVE, 0, (load,))])
 
 
-def input_address(checked: CheckedProgram, job: Job, step: int, value: int, element: int) -> Address:
+def input_address(checked: ProgramView, job: Job, step: int, value: int, element: int) -> Address:
     """Where an element of a state, batch or scalar input lies outside the step."""
-    source = checked.program.inputs[value]
+    source = checked.inputs[value]
     if source.kind == "state":
         return Address("state", checked.start_index[value], element)
     if source.kind == "scalar":

@@ -10,7 +10,8 @@ Footprints and deadlines of tasks with `Options.recompute` follow from it, and w
 5. The setup (`solvent.runtime.vm.step_setup`) comes first, and its results keep their buffers.
 6. Buffers are placed in one arena by best fit.
 
-The time to compute it is linear in the number of nodes, because `VISITS_PER_SOFTMAX` bounds the loops.
+The time to compute it is linear in the number of nodes, because `VISITS_PER_SOFTMAX` bounds the loops. For a deep
+program that is too long for a block. So the chain assumes `MOST_WORK` and `most_launches`, and only workers compute it.
 """
 
 from __future__ import annotations
@@ -38,6 +39,8 @@ LARGE_STEP_BYTES = 1 << 31
 CACHED = 4
 MOST_WORK = 4
 """A program has no schedule if it would take more than this many times its gas, which is all that is paid."""
+GAS_PER_LAUNCH = 1000
+"""The scalar operations for which a deep program's loops may take one kernel call."""
 
 
 class Loop(NamedTuple):
@@ -110,13 +113,21 @@ class Schedule:
 def compute_schedule(
     checked: CheckedProgram, block_elements: int = BLOCK_ELEMENTS, kept_bytes: int = KEPT_BYTES
 ) -> Schedule | None:
-    """Return a program's schedule, or None if it exceeds `MOST_WORK` or its loops are too long. The chain uses the
-    defaults."""
+    """Return a program's schedule, or None if it exceeds `MOST_WORK`, its loops are too long, or it is deep and exceeds
+    `most_launches`. The chain uses the defaults."""
     builder = _Builder(checked, block_elements)
     if not builder.build_units():
         return None
     schedule = builder.build_schedule(kept_bytes)
+    if checked.is_deep and schedule.launches > most_launches(checked):
+        return None
     return schedule if schedule.gas <= MOST_WORK * checked.gas else None
+
+
+def most_launches(checked: CheckedProgram) -> int:
+    """Return the most kernel calls of a deep program's step: two for each node and output, and those of its loops."""
+    outputs = len(checked.state) + len(checked.program.metrics)
+    return 2 * (len(checked.nodes) + outputs) + checked.gas // GAS_PER_LAUNCH
 
 
 _CACHE: dict[bytes, Schedule | None] = {}

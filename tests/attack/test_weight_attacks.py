@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from solvent.runtime.codec import encode, replace
+from solvent.runtime.codec import encode
 from solvent.runtime.dispute.moves import Reveal
 from solvent.runtime.errors import InvalidExtrinsic, ProgramError
 from solvent.runtime.executive import apply_extrinsic
-from solvent.runtime.pallets import disputes, proofs, system, tasks, workers
-from solvent.runtime.pallets.tasks.programs import ProgramCache
+from solvent.runtime.pallets import disputes, proofs, system, workers
+from solvent.runtime.pallets.tasks.programs import ProgramCache, weigh_reading
 from solvent.runtime.pallets.tasks.spec import _compare_layouts
 from solvent.runtime.vm.check import check_program
-from solvent.runtime.vm.program import Named, Node, Program
+from solvent.runtime.vm.program import Program
 from solvent.runtime.vm.types import TensorType
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
-from tests.runtime.dispute.dispute_market import ALICE, BOB, HONEST, REAL, DisputeMarket
+from tests.runtime.dispute.dispute_market import ALICE, BOB, HONEST, DisputeMarket
 from tests.runtime.market.market import VERIFIERS, Market, init_program, secret_of, training_program
 
 
@@ -62,11 +62,11 @@ def test_state_layouts_are_compared_in_a_time_proportional_to_their_length() -> 
 
 
 def weight_of(program: Program) -> int:
-    return tasks.check_weight(len(encode(program)), check_program(program).distinct_nodes)
+    return weigh_reading(check_program(program).summary)
 
 
-def test_a_call_about_a_program_pays_for_its_check_even_if_the_call_fails() -> None:
-    """A node that has just started checks each program anew. Were that free, one cheap call could fill a block."""
+def test_a_call_about_a_program_pays_for_reading_it_even_if_the_call_fails() -> None:
+    """A node reads each program from its disk. Were that free, one cheap call could fill a block."""
     dispute_market = DisputeMarket(HONEST)
     train, init = map(weight_of, (training_program(), init_program()))
     challenges = ((ALICE, 2), (BOB, 1), (VERIFIERS[5], 0))
@@ -87,26 +87,7 @@ def test_a_call_about_a_program_pays_for_its_check_even_if_the_call_fails() -> N
     assert receipt.weight > CALLS["disputes.play"] + train
 
 
-def test_a_dispute_weighs_the_distinct_nodes_of_its_program_not_all(monkeypatch: pytest.MonkeyPatch) -> None:
-    plain = training_program()
-    turns = tuple(Node("neg", (), (5 + number,)) for number in range(200))  # which leave the result as it is
-    deep = replace(plain, nodes=plain.nodes + turns, state=(Named("w", 205),))
-    monkeypatch.setattr("tests.runtime.dispute.dispute_market.REAL", replace(REAL, program=check_program(deep).root))
-    monkeypatch.setattr("tests.runtime.market.market.training_program", lambda: deep)
-    dispute_market, check = DisputeMarket(HONEST), tasks.check_weight(len(encode(deep)), len(plain.nodes) + 1)
-    dispute_market.submit(ALICE, dispute_market.commitment())
-    dispute_market.to_hearing()
-    opened = dispute_market.submit(ALICE, dispute_market.reveal_call())
-    ((number, dispute),) = disputes.DISPUTES.items(dispute_market.state)
-    moved = dispute_market.reject(
-        dispute_market.solver, disputes.Play(number, dispute.moves, Reveal(())), "InvalidMove"
-    )
-    every = tasks.check_weight(len(encode(deep)), len(deep.nodes))
-    for receipt, call in ((opened, "disputes.reveal"), (moved, "disputes.play")):
-        assert check < receipt.weight - CALLS[call] < check + (every - check) // 4
-
-
-def test_a_move_about_a_program_fits_only_with_its_check() -> None:
+def test_a_move_about_a_program_fits_only_with_reading_it() -> None:
     dispute_market = DisputeMarket(HONEST)
     dispute_market.open()
     turn = dispute_market.next_play()

@@ -88,11 +88,16 @@ def compute_answer_fee(chain: Reader, task_id: bytes) -> int:
     """Return the fee of one answer to a demand for a task's state, at the current multiplier, in units."""
     version = chain.read(system.RUNTIME_VERSION)
     root = chain.read(tasks.TASKS, task_id).spec.program
-    program = chain.read(tasks.PROGRAMS, root)
-    tensors = len(programs.check_bytes(program).state)
-    distinct = chain.read(DISTINCT, root) or bound_distinct(program)
-    call_weight = as_of(version, weigh_answer)([b""] * tensors)
-    call_weight += as_of(version, programs.check_weight)(len(program), distinct)
+    summary = chain.read(tasks.SUMMARIES, root)
+    if summary is None:  # the chain checks the program again
+        program = chain.read(tasks.PROGRAMS, root)
+        tensors = len(programs.check_bytes(program).state)
+        distinct = chain.read(DISTINCT, root) or bound_distinct(program)
+        call_weight = as_of(version, programs.check_weight)(len(program), distinct)
+    else:
+        tensors = summary.tensors
+        call_weight = as_of(version, programs.weigh_reading)(summary) + CALLS["tasks.program.tensor"] * tensors
+    call_weight += as_of(version, weigh_answer)([b""] * tensors)
     call_weight += CALLS["blobs.holder"] * _count_validators(chain)
     roots = tensors if chain.read(groups.READERS, task_id) is None else 2 * tensors
     return _compute_duty_fee(chain, ROOT_BYTES * roots, call_weight)

@@ -51,7 +51,7 @@ def weigh_play(args: Play) -> int:
 
 
 def weigh_game(state: State, args: Play) -> int:
-    """Return the weight of checking the disputed program, which every move needs."""
+    """Return the weight of opening the disputed program, which every move needs."""
     game = GAMES.get(state, args.dispute)
     return 0 if game is None else tasks.weigh_program(state, game.claim.job.program)
 

@@ -137,8 +137,10 @@ def may_demand(state: State, origin: bytes, args: DemandState) -> bool:
 
 
 def weigh_state(state: State, args: DemandState | PlaceState) -> int:
-    """Return the weight of checking the program that defines a state's tensors, and of seating every validator."""
-    return weigh_segment(state, args.task, segment=1) + blobs.weigh_validators(state)
+    """Return the weight of listing a state's tensors, and of seating every validator."""
+    task = tasks.TASKS.get(state, args.task)
+    tensors = 0 if task is None else tasks.weigh_tensors(state, task.spec.program)
+    return weigh_segment(state, args.task, segment=1) + tensors + blobs.weigh_validators(state)
 
 
 def allows_demands(receipts: int, since: int, task: Task, segment: int = 0) -> bool:
@@ -392,7 +394,7 @@ def state_items(
 
     Raises `WrongState` if the number of roots is wrong.
     """
-    entries = sorted(tasks.checked_program(ctx, spec.program).state)
+    entries = tasks.checked_program(ctx, spec.program).state
     if roots is not None and len(roots) != len(entries):
         raise WrongState(f"{len(roots)} tensors; the state has {len(entries)}")
     given = roots if roots is not None else (bytes(32),) * len(entries)
@@ -402,7 +404,7 @@ def state_items(
 
 
 def _state_root(ctx: Context, spec: TaskSpec, roots: Sequence[bytes]) -> bytes:
-    entries = sorted(tasks.checked_program(ctx, spec.program).state)
+    entries = tasks.checked_program(ctx, spec.program).state
     named = (
         (name, tensor_type.dtype, tensor_type.shape, root)
         for (name, _, tensor_type), root in zip(entries, roots, strict=True)

@@ -123,8 +123,7 @@ def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
 
 
 def _tensor_size(ctx: Context, spec: tasks.TaskSpec, item: int) -> int:
-    entries = sorted(tasks.checked_program(ctx, spec.program).state)
-    _, _, tensor_type = entries[item]
+    _, _, tensor_type = tasks.checked_program(ctx, spec.program).state[item]
     return tensor_bytes(tensor_type.dtype, tensor_type.shape)
 
 

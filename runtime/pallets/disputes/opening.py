@@ -118,7 +118,7 @@ def may_reveal(state: State, origin: bytes, args: Reveal) -> bool:
 
 
 def weigh_segment(state: State, name: bytes, segment: int) -> int:
-    """Return the weight of checking the program that a segment runs, in nanoseconds."""
+    """Return the weight of opening the program that a segment runs, in nanoseconds."""
     task = tasks.TASKS.get(state, name)
     if task is None:
         return 0
@@ -127,12 +127,12 @@ def weigh_segment(state: State, name: bytes, segment: int) -> int:
 
 
 def weigh_open(state: State, args: Open) -> int:
-    """Return the weight of checking the disputed segment's program, in nanoseconds."""
+    """Return the weight of opening the disputed segment's program, in nanoseconds."""
     return weigh_segment(state, args.task, args.segment)
 
 
 def weigh_reveal(state: State, args: Reveal) -> int:
-    """Return the weight of checking the revealed segment's program, in nanoseconds; 0 for an unknown commitment."""
+    """Return the weight of opening the revealed segment's program, in nanoseconds; 0 for an unknown commitment."""
     commitment = COMMITMENTS.get(state, args.number)
     return 0 if commitment is None else weigh_segment(state, commitment.task, args.segment)
 

@@ -240,7 +240,7 @@ def may_reveal(state: State, origin: bytes, args: Reveal) -> bool:
 
 
 def weigh_reveal(state: State, args: Reveal) -> int:
-    """Return the weight of checking the task's program, since a reveal may open a dispute."""
+    """Return the weight of opening the task's program, since a reveal may open a dispute."""
     task = tasks.TASKS.get(state, args.task)
     return 0 if task is None else tasks.weigh_program(state, task.spec.program)
 

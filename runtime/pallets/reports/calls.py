@@ -33,7 +33,7 @@ from solvent.runtime.pallets.reports.storage import (
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.workers.storage import RESERVED
 from solvent.runtime.state import State
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.job import Claim
 from solvent.runtime.vm.tolerance import comparison_root, figures_root, judge_figures
 from solvent.runtime.weights import CALLS, PER_ITEM
@@ -96,12 +96,13 @@ def _submission_weight(args: Submit) -> int:
 
 
 def weigh_audit(state: State, name: bytes) -> int:
-    """Return the weight, in nanoseconds, of checking a tolerant task's audit programs."""
+    """Return the weight, in nanoseconds, of opening a tolerant task's programs, and of listing its tensors."""
     task = tasks.TASKS.get(state, name)
     programs = tasks.AUDIT_PROGRAMS.get(state, name)
     if task is None or programs is None:
         return 0
-    return sum(tasks.weigh_program(state, root) for root in (task.spec.program, programs.perturbed, programs.distance))
+    roots = (task.spec.program, programs.perturbed, programs.distance)
+    return sum(tasks.weigh_program(state, root) for root in roots) + tasks.weigh_tensors(state, task.spec.program)
 
 
 def _weigh_programs(state: State, args: Submit | Contest) -> int:
@@ -163,7 +164,7 @@ def _queue_defence(ctx: Context, accusation: _LiveReport) -> int:
     return replays_done(ctx, task_id, task.solver) + to_contest
 
 
-def _validate_report(ctx: Context, program: CheckedProgram, proof: Proof, args: Submit) -> int:
+def _validate_report(ctx: Context, program: ProgramView, proof: Proof, args: Submit) -> int:
     """Raise `BadReport` unless a report is complete and about the registered checkpoints.
 
     Returns the number of perturbed replays, which was fixed when the task was submitted.

@@ -15,7 +15,7 @@ from solvent.runtime.pallets.proofs.reporting import noise_seed
 from solvent.runtime.pallets.reports.storage import Report, ReportKey
 from solvent.runtime.pallets.tasks import AuditPrograms, TaskSpec
 from solvent.runtime.trees import hash_tagged
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.job import Claim
 from solvent.runtime.vm.tolerance import comparison_job
 
@@ -39,7 +39,7 @@ def claims_of(
     )
 
 
-def count_replays(program: CheckedProgram, distance: CheckedProgram) -> int:
+def count_replays(program: ProgramView, distance: ProgramView) -> int:
     """Return the number of perturbed replays in a task's reports, which its comparison program fixes."""
     # The comparison also reads three other states: the start, the solver's end, and the exact replay's end.
     return len(distance.start_state) // len(program.state) - 3

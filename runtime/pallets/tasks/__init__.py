@@ -9,7 +9,8 @@ and `accounting.fine_worker`. For a lost dispute, read `accounting.slash_worker`
 Storage
 -------
 - `TASKS`: each task's spec, price, status, escrow and payments, by its id, which is the hash of its spec.
-- By program root: the `PROGRAMS` that tasks run, their `DISTINCT` nodes, `RECOMPUTATION` time and number of `USES`.
+- By program root: the `PROGRAMS` that tasks run, their `SUMMARIES`, `INDEXES`, `DISTINCT` nodes, `RECOMPUTATION` time
+  and number of `USES`.
 - The roots of the programs that are derived for a tolerant task: `AUDIT_PROGRAMS` and `DERIVED`.
 - `DRAWABLE`: the waiting tasks whose beacon is fixed.
 - Fixed at submission: `OPTIONS`, `REQUIREMENTS`, `REQUIRED_AT`, `STARTS`, `NEEDS`, `FOOTPRINTS`, `RESERVES` and
@@ -96,7 +97,8 @@ from solvent.runtime.pallets.tasks.pricing import (
     Estimate, carried_bytes, estimate, minimum_training_blocks, replayed_gas, segment_gas,
 )
 from solvent.runtime.pallets.tasks.programs import (
-    check_weight, checked_program, store_derived_program, state_root_of, weigh_program,
+    check_weight, checked_program, find_program, store_derived_program, state_root_of, weigh_check, weigh_program,
+    weigh_tensors,
 )
 from solvent.runtime.pallets.tasks.reserves import dispute_bond, longest_replay, reservation_of
 from solvent.runtime.pallets.tasks.spec import (
@@ -106,7 +108,8 @@ from solvent.runtime.pallets.tasks.spec import (
 from solvent.runtime.pallets.tasks.start_states import require_base
 from solvent.runtime.pallets.tasks.stakes import enough_audits, required_stake
 from solvent.runtime.pallets.tasks.storage import (
-    AUDIT_PROGRAMS, LOCATIONS, NEEDS, OPTIONS, OVER, PALLET, PROFILING, PROGRAMS, PROGRESS, STARTS, SWEPT, TASKS, TURNS,
+    AUDIT_PROGRAMS, INDEXES, LOCATIONS, NEEDS, OPTIONS, OVER, PALLET, PROFILING, PROGRAMS, PROGRESS, STARTS, SUMMARIES,
+    SWEPT, TASKS, TURNS,
     AcceptanceMissed, Accepted, Assigned, AuditPrograms, BadLocation, BadProgress, Cancelled, Continued, DuplicateTask,
     Expired, Failed, InvalidProgram, InvalidSpec, Located, Location, MarketFull, NotTheSolver, NotTheSubmitter, Paid,
     Payment, PaymentRole, Pooled, ProfileSought, Progress, Progressed, Settled, StatusChanged, Submitted, Task,

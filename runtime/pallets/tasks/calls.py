@@ -23,9 +23,20 @@ from solvent.runtime.pallets.tasks.lifecycle import (
     seek_profile,
 )
 from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate, scalar_bytes
-from solvent.runtime.pallets.tasks.programs import check_bytes, check_weight, put_program
+from solvent.runtime.pallets.tasks.programs import (
+    check_bytes,
+    check_weight,
+    count_weighed_bytes,
+    put_program,
+    require_indexable,
+)
 from solvent.runtime.pallets.tasks.pruning import use_programs
-from solvent.runtime.pallets.tasks.required_version import newest_feature, require_feature, store_version_and_footprint
+from solvent.runtime.pallets.tasks.required_version import (
+    list_programs,
+    newest_feature,
+    require_feature,
+    store_version_and_footprint,
+)
 from solvent.runtime.pallets.tasks.reserves import store_reserves
 from solvent.runtime.pallets.tasks.silence import watch_solver
 from solvent.runtime.pallets.tasks.size_limits import require_storable
@@ -82,7 +93,7 @@ from solvent.runtime.pallets.tasks.tolerance import (
 )
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import bound_distinct
-from solvent.runtime.vm.program import MAX_NODES, MAX_PROGRAM_BYTES
+from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES, MAX_NODES
 from solvent.runtime.weights import CALLS
 
 MAXIMUM_SPEC_BYTES = 64 * 1024
@@ -157,7 +168,7 @@ class SubmitCounted(Record):
 def weigh_submission(args: Submit, distinct: int | None = None) -> int:
     """Return the weight of checking a submission's programs. The derived programs of a tolerant task are bounded by the
     length of its training program; any spec that contains the word "tolerant" pays for them."""
-    length = len(args.program) + len(args.init_program)
+    length = count_weighed_bytes(args.program) + count_weighed_bytes(args.init_program)
     if _may_derive(args):
         length += DERIVED_BYTES * len(args.program) + DERIVED_SLACK
     tensors = CALLS["tasks.submit.tensor"] * len(args.start)
@@ -405,12 +416,14 @@ def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it 
     except (CodecError, ProgramError) as error:
         raise InvalidSpec(str(error)) from None
     try:
-        if max(len(program_bytes), len(init_bytes)) > MAX_PROGRAM_BYTES:
-            raise ProgramError(f"a program has more than {MAX_PROGRAM_BYTES} bytes")
+        if max(len(program_bytes), len(init_bytes)) > MAX_EXACT_PROGRAM_BYTES:
+            raise ProgramError(f"a program has more than {MAX_EXACT_PROGRAM_BYTES} bytes")
         program = check_bytes(program_bytes, distinct)
         distinct -= program.distinct_nodes
         init = check_bytes(init_bytes, distinct) if spec.init_program else None
         distinct -= init.distinct_nodes if init else 0
+        for checked in list_programs(program, init, None):
+            require_indexable(checked)
     except ProgramError as error:
         raise InvalidProgram(str(error)) from None
     if init_bytes and not spec.init_program:

@@ -1,12 +1,13 @@
 """Footprints: the most memory and disk that a task needs, and which workers have that much (`workers.set_limits`).
 
 A footprint follows from the spec and the programs, and is fixed at submission, so a submitter cannot change a draw's
-candidates later. Workers reserve by the same numbers.
+candidates later. Workers reserve by the same numbers. For a deep program that recomputes, the chain has only a lower
+bound (`bound_footprint`), so a drawn worker may still have to decline.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from solvent.runtime.codec import U63, Hash, Record
 from solvent.runtime.pallets import workers
@@ -26,6 +27,8 @@ from solvent.runtime.vm.schedule import require_schedule
 
 FILE_HEADER = 1024 * 1024
 """The allowance for the header of a file of tensors, in bytes."""
+DEEP_FILE_HEADER = 4 * FILE_HEADER
+"""That for the state of a deep program, which has more tensors."""
 STEP_COPIES = 3
 """Copies of a step's values that may be in memory: one for training, and two for its trace in a dispute."""
 STATE_COPIES = 3
@@ -66,15 +69,47 @@ def compute_footprint(
 ) -> Footprint:
     """Return the footprint of a task with these ``programs``, the training program first, and these ``start`` tensors.
     Samples stay on disk. ``recompute`` is the task's option of that name."""
+    return _build_footprint(spec, programs, start, recompute, _measure_schedule)
+
+
+def bound_footprint(
+    spec: TaskSpec, programs: Sequence[CheckedProgram], start: Sequence[Item], recompute: bool
+) -> Footprint:
+    """Return the footprint that the chain stores: `compute_footprint`, without computing a deep program's schedule."""
+    return _build_footprint(spec, programs, start, recompute, _bound_schedule)
+
+
+def _measure_schedule(program: CheckedProgram) -> int:
+    """Return the memory of a schedule's arena and of its kernel calls."""
+    schedule = require_schedule(program)
+    return schedule.size + LAUNCH_BYTES * schedule.launches
+
+
+def _bound_schedule(program: CheckedProgram) -> int:
+    """Return `_measure_schedule` or, for a deep program, what every arena holds: the inputs."""
+    return program.summary.input_bytes if program.is_deep else _measure_schedule(program)
+
+
+def _allow_header(program: CheckedProgram) -> int:
+    return DEEP_FILE_HEADER if program.is_deep else FILE_HEADER
+
+
+def _build_footprint(
+    spec: TaskSpec,
+    programs: Sequence[CheckedProgram],
+    start: Sequence[Item],
+    recompute: bool,
+    measure_schedule: Callable[[CheckedProgram], int],
+) -> Footprint:
     scalars = scalar_bytes(spec)
-    state_sizes = [state_bytes(program) + FILE_HEADER for program in programs]
+    state_sizes = [state_bytes(program) + _allow_header(program) for program in programs]
     if recompute:
-        memory = 2 * scalars + _measure_scheduled(programs)
+        memory = 2 * scalars + _measure_besides_schedules(programs) + sum(map(measure_schedule, programs))
     else:
         memory = 2 * (scalars + max(state_sizes)) + STEP_COPIES * max(program.value_bytes for program in programs)
     disk = sum(field_bytes(spec)) + FILE_HEADER + scalars + sum(item.size for item in start)
     init = programs[1] if recompute and len(programs) > 1 else None
-    checkpoint = checkpoint_bytes(programs[0], init, Options(recompute=recompute)) + FILE_HEADER
+    checkpoint = checkpoint_bytes(programs[0], init, Options(recompute=recompute)) + _allow_header(programs[0])
     return Footprint(
         memory=min(memory, MAXIMUM_AMOUNT),
         disk=min(disk, MAXIMUM_AMOUNT),
@@ -82,8 +117,8 @@ def compute_footprint(
     )
 
 
-def _measure_scheduled(programs: Sequence[CheckedProgram]) -> int:
-    """Return the memory of a worker that follows the schedules of a training program and of its init program."""
+def _measure_besides_schedules(programs: Sequence[CheckedProgram]) -> int:
+    """Return the further memory of a worker that follows the schedules of a training and of its init program."""
     train = programs[0]
     first = programs[-1]
     # A tensor is frozen if a step returns its input. It is uploaded if the first program does so too.
@@ -94,10 +129,8 @@ def _measure_scheduled(programs: Sequence[CheckedProgram]) -> int:
     generated_bytes = sum(kind.bytes for name, _, kind in train.state if name in frozen) - uploaded_bytes
     copies = STATE_COPIES * (state_bytes(train) - uploaded_bytes) - generated_bytes
     memory = BUFFER_BYTES + copies - (uploaded_bytes if first is not train else 0)
-    for program in programs:
-        schedule = require_schedule(program)
-        memory += schedule.size + LAUNCH_BYTES * schedule.launches + NODE_BYTES * len(program.program.nodes)
-    largest_value = max(kind.bytes for program in programs for kind in dict.fromkeys(program.values))
+    memory += NODE_BYTES * sum(len(program.nodes) for program in programs)
+    largest_value = max(program.summary.largest_value for program in programs)
     return memory + largest_value // TREE_SHARE
 
 

@@ -9,6 +9,7 @@ from solvent.runtime.pallets.tasks.private import SubmitFor, enter_private, weig
 from solvent.runtime.pallets.tasks.programs import weigh_schedules
 from solvent.runtime.pallets.tasks.spec import Options
 from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, PALLET, REQUIRED_AT, REQUIREMENTS, Requirements
+from solvent.runtime.vm.check import encodes_deep_program
 from solvent.runtime.weights import CALLS
 
 
@@ -36,7 +37,8 @@ class SubmitWithRequirements(Record):
 def weigh_options(submission: Submit, options: Options) -> int:
     """Return the weight that options add to a submission, which is mostly that of computing schedules."""
     programs = (submission.program, submission.init_program) if options.recompute else ()
-    return CALLS["tasks.submit_with_options"] + weigh_schedules(programs)
+    scheduled = [data for data in programs if not encodes_deep_program(data)]
+    return CALLS["tasks.submit_with_options"] + weigh_schedules(scheduled)
 
 
 def _weigh(args: SubmitWithOptions | SubmitWithRequirements) -> int:

@@ -1,8 +1,10 @@
 """Programs of tasks: validation, caching, storage and weight.
 
-A node may not have a program cached, so its check always counts: a little per byte, and much per distinct node
-(`solvent.runtime.vm.check`). A call about a program pays for the check through its ``load`` (`weigh_program`), or cheap
-failing calls could fill a block. Hooks count it once per program and block.
+A program is checked once, when it is submitted. That costs a little per byte, and much per distinct node
+(`solvent.runtime.vm.check`). Later calls read what they need through its index (`solvent.runtime.vm.index`).
+
+A call pays for that through its ``load`` (`weigh_program`), or cheap failing calls could fill a block. Hooks count it
+once per program and block. A program from before runtime version 7 has no index, so its first reader pays for a check.
 """
 
 from __future__ import annotations
@@ -11,26 +13,35 @@ from collections.abc import Sequence
 
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import state_tree
+from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets.tasks.storage import DISTINCT, PROGRAMS, RECOMPUTATION, UnknownTask
-from solvent.runtime.state import State
-from solvent.runtime.vm.check import CheckedProgram, bound_distinct, check_encoded, require_distinct
-from solvent.runtime.vm.program import MAX_EXACT_NODES, Input, Named, Node, Program
+from solvent.runtime.pallets.tasks.storage import DISTINCT, INDEXES, PROGRAMS, RECOMPUTATION, SUMMARIES, UnknownTask
+from solvent.runtime.state import Map, State
+from solvent.runtime.vm.check import (
+    CheckedProgram,
+    Summary,
+    bound_distinct,
+    bound_records,
+    check_encoded,
+    require_distinct,
+)
+from solvent.runtime.vm.index import IndexedProgram, ProgramView, build_index, measure_index
+from solvent.runtime.vm.program import MAX_EXACT_NODES, MAX_EXACT_PROGRAM_BYTES, Node, Program
 from solvent.runtime.weights import CALLS
 
-CACHE_BYTES = 2 * 1024 * 1024
-"""Half of the cache's size, in bytes of encoded programs. The cache holds more than one block can check."""
+CACHE_BYTES = 2 * MAX_EXACT_PROGRAM_BYTES
+"""Half of the cache's size, in bytes of encoded programs. The cache holds more than one block can submit."""
+MAX_INDEX_BYTES = 5 * 1024 * 1024
+"""The longest index, so that a warp sync can transfer it. Only a block of many seconds could pay for a longer one."""
 
 SHORTEST_NODE = len(encode(Node(op="", attributes=(), inputs=())))
 """The size of the shortest encoded node, in bytes."""
 SHORT_RECORD = 24
 """The weight of a byte is that of programs whose records have at most this many. Further bytes, such as those of
 tensors' names, take less than an eighth of it."""
-_TAGS = (encode(Input(kind="", name="", dtype="", shape=()))[1:6], encode(Named(name="", value=0))[1:6])
-"""The bytes that mark an encoded `Input` or `Named`, by which these are counted without decoding."""
 
 
-def state_root_of(program: CheckedProgram, roots: Sequence[bytes]) -> bytes:
+def state_root_of(program: ProgramView, roots: Sequence[bytes]) -> bytes:
     """Return the root of a state of the training, given the roots of its tensors in the order of their names."""
     named = zip(program.state, roots, strict=True)
     return state_tree((name, kind.dtype, kind.shape, root) for (name, _, kind), root in named).root
@@ -86,30 +97,46 @@ def check_weight(length: int, distinct: int | None = None) -> int:
     return CALLS["tasks.submit.byte"] * length + CALLS["tasks.submit.node"] * distinct
 
 
+def count_weighed_bytes(data: bytes) -> int:
+    """Return the weighed length of an encoded program: bytes beyond `SHORT_RECORD` a record count an eighth."""
+    cheap_bytes = max(len(data) - SHORT_RECORD * bound_records(data), 0)
+    return len(data) - cheap_bytes * 7 // 8
+
+
 def weigh_schedules(programs: Sequence[bytes]) -> int:
-    """Return nanoseconds of computing the schedules of encoded programs, less what their check leaves unused."""
+    """Return the nanoseconds of computing the schedules of encoded programs."""
     data = b"".join(programs)
-    nodes = bound_distinct(data)
-    records = nodes + sum(map(data.count, _TAGS))
-    cheap_bytes = max(len(data) - SHORT_RECORD * records, 0)
-    unused = CALLS["tasks.submit.byte"] * cheap_bytes * 7 // 8
-    needed = CALLS["tasks.schedule.node"] * nodes + CALLS["tasks.schedule.softmax"] * data.count(b"softmax")
-    return max(needed - unused, 0)
+    softmaxes = data.count(b"softmax")
+    return CALLS["tasks.schedule.node"] * bound_distinct(data) + CALLS["tasks.schedule.softmax"] * softmaxes
+
+
+def require_indexable(checked: CheckedProgram) -> None:
+    """Raise `ProgramError` if a program's index would be too long to store."""
+    size = measure_index(checked.summary)
+    if size > MAX_INDEX_BYTES:
+        raise ProgramError(
+            f"the program's index has {size:,} bytes, more than {MAX_INDEX_BYTES:,}: use fewer different shapes"
+        )
 
 
 def put_program(state: State, data: bytes) -> CheckedProgram:
-    """Check and store a program, with the number of its distinct nodes, which later checks are weighed by."""
+    """Check and store a program, with its summary and its index."""
     checked = check_bytes(data)
     PROGRAMS.put(state, checked.root, data)
-    DISTINCT.put(state, checked.root, checked.distinct_nodes)
+    DISTINCT.put(state, checked.root, checked.distinct_nodes)  # earlier workers compute fees from it
+    _put_index(state, checked)
     return checked
+
+
+def _put_index(state: State, checked: CheckedProgram) -> None:
+    SUMMARIES.put(state, checked.root, checked.summary)
+    INDEXES.put(state, checked.root, build_index(checked))
 
 
 def drop_program(state: State, root: bytes) -> None:
     """Delete a program that no task uses."""
-    PROGRAMS.delete(state, root)
-    DISTINCT.delete(state, root)
-    RECOMPUTATION.delete(state, root)
+    for per_program in (PROGRAMS, SUMMARIES, INDEXES, DISTINCT, RECOMPUTATION):
+        per_program.delete(state, root)
 
 
 def store_derived_program(ctx: Context, program: Program) -> bytes:
@@ -118,18 +145,59 @@ def store_derived_program(ctx: Context, program: Program) -> bytes:
 
 
 def weigh_program(state: State, program: bytes) -> int:
+    """Return the nanoseconds of opening the stored program with this root; 0 if there is none."""
+    summary = SUMMARIES.get(state, program)
+    return weigh_check(state, program) if summary is None else weigh_reading(summary)
+
+
+def weigh_check(state: State, program: bytes) -> int:
     """Return the nanoseconds of checking the stored program with this root; 0 if there is none."""
     data = PROGRAMS.get(state, program)
     return 0 if data is None else check_weight(len(data), DISTINCT.get(state, program) or bound_distinct(data))
 
 
-def checked_program(ctx: Context, program: bytes) -> CheckedProgram:
-    """Return a stored program, checked. Its first use in a block is charged, unless the running call has paid for it.
-    Raises `UnknownTask`."""
-    data = PROGRAMS.get(ctx.state, program)
-    if data is None:
+def weigh_reading(summary: Summary) -> int:
+    """Return the nanoseconds of loading a program and its index from the database."""
+    return CALLS["tasks.program.byte"] * (summary.encoded_bytes + measure_index(summary))
+
+
+def weigh_tensors(state: State, program: bytes) -> int:
+    """Return what a call adds to `weigh_program` if it goes through the tensors of that program's state.
+
+    Without an index that is nothing, since the check covers it.
+    """
+    summary = SUMMARIES.get(state, program)
+    return 0 if summary is None else CALLS["tasks.program.tensor"] * summary.tensors
+
+
+def find_program(state: State, root: bytes) -> ProgramView | None:
+    """Return a view of the stored program with this root, if there is one. One that has no index is checked."""
+    summary = SUMMARIES.get(state, root)
+    if summary is None:
+        data = PROGRAMS.get(state, root)
+        return None if data is None else check_bytes(data)
+    encoded = _view_entry(state, PROGRAMS, root, summary.encoded_bytes)
+    return IndexedProgram(root, summary, encoded, _view_entry(state, INDEXES, root, measure_index(summary)))
+
+
+def _view_entry(state: State, entries: Map[bytes, bytes], root: bytes, length: int) -> memoryview:
+    """Return a stored byte string of known length. `Map.get` would copy its megabytes twice for each reader."""
+    stored = state.get(entries.key(root))
+    assert stored is not None
+    return memoryview(stored)[-length:]
+
+
+def checked_program(ctx: Context, program: bytes) -> ProgramView:
+    """Return a view of a stored program, and index it if it is from before runtime version 7. Raises `UnknownTask`.
+
+    Its first use in a block is charged, unless the running call has paid for it.
+    """
+    view = find_program(ctx.state, program)
+    if view is None:
         raise UnknownTask(f"no task names program {program.hex()}")
     if not ctx.is_weighed and program not in ctx.programs:
         ctx.programs.add(program)
         ctx.consume(weigh_program(ctx.state, program))
-    return check_bytes(data)
+    if isinstance(view, CheckedProgram):
+        _put_index(ctx.state, view)
+    return view

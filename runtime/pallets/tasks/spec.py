@@ -20,7 +20,7 @@ from solvent.runtime.commitments import EMPTY_STATE_ROOT, ITEM_BYTES
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.trees import hash_tagged
-from solvent.runtime.vm.check import CheckedProgram, StateEntry, check_job
+from solvent.runtime.vm.check import DEEP, CheckedProgram, StateEntry, check_job
 from solvent.runtime.vm.job import Claim, DataSource, Job
 from solvent.runtime.vm.tolerance import PRECISIONS
 from solvent.runtime.vm.types import TensorType
@@ -259,6 +259,8 @@ def validate_programs(spec: TaskSpec, program: CheckedProgram, init: CheckedProg
     nothing else, so that these fix the first state.
     """
     _require(program.root == spec.program, f"the program hashes to {program.root.hex()}, the spec names another")
+    if spec.mode == TOLERANT:
+        _require(not program.is_deep and not (init and init.is_deep), f"{DEEP.name} needs exact mode")
     for given in program.program.inputs:
         _require(given.kind != "noise", "the program reads noise, which only perturbed replays have")
     read = _layout(program.start_state)

@@ -15,6 +15,7 @@ from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks.pricing import Estimate
 from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, Options, TaskSpec
 from solvent.runtime.state import Map, State
+from solvent.runtime.vm.check import Summary
 
 PALLET = Pallet("tasks")
 
@@ -215,10 +216,14 @@ TASKS: Map[bytes, Task] = PALLET.map("tasks", Hash, Task)
 """Task id -> the task."""
 PROGRAMS: Map[bytes, bytes] = PALLET.map("programs", Hash, bytes)
 """Program hash -> its canonical bytes, while a task that is not pruned uses it."""
+SUMMARIES: Map[bytes, Summary] = PALLET.map("summaries", Hash, Summary)
+"""Program hash -> its counts and totals. A program from before runtime version 7 gets them when it is first read."""
+INDEXES: Map[bytes, bytes] = PALLET.map("indexes", Hash, bytes)
+"""Program hash -> its index (`solvent.runtime.vm.index`), if it has a summary."""
 DISTINCT: Map[bytes, int] = PALLET.map("distinct", Hash, U32)
 """Program hash -> how many distinct nodes it has; none for those that were named under runtime version 1."""
 RECOMPUTATION: Map[bytes, int] = PALLET.map("recomputation", Hash, U63)
-"""Program hash -> its `recomputation_time`, if a task has named it with `Options.recompute`."""
+"""Program hash -> its `recomputation_time`, a bound if it is deep, if a task has named it with `Options.recompute`."""
 AUDIT_PROGRAMS: Map[bytes, AuditPrograms] = PALLET.map("audit_programs", Hash, AuditPrograms)
 """Tolerant task -> the programs that its audits run besides the training program."""
 DERIVED: Map[bytes, bytes] = PALLET.map("derived", Hash, Hash)

@@ -16,7 +16,7 @@ from solvent.runtime.pallets.tasks.pricing import NO_EXTRA_WORK, AuditWork
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import TOLERANT, TaskSpec
 from solvent.runtime.pallets.tasks.storage import AuditPrograms
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.check import DEEP, CheckedProgram, exceeds_common_limits
 from solvent.runtime.vm.gas import step_time
 from solvent.runtime.vm.operators_int8 import MULTIPLY, QUANTIZE
 from solvent.runtime.vm.program import MAX_PROGRAM_BYTES
@@ -58,14 +58,16 @@ def derive_programs(spec: TaskSpec, program: CheckedProgram, replays: int) -> De
         return None
     if any(node.op in (QUANTIZE, MULTIPLY) for node in program.program.nodes):
         raise ProgramError('int8 matmuls need exact mode: use that, or compile the task with matmul "float32"')
-    perturbed = encode(perturb_program(program, spec.precision))
-    distance = encode(distance_program(program.state, replays))
-    limit = DERIVED_BYTES * len(encode(program.program)) + DERIVED_SLACK
+    programs = perturb_program(program, spec.precision), distance_program(program.state, replays)
+    perturbed, distance = map(encode, programs)
+    limit = DERIVED_BYTES * program.encoded_bytes + DERIVED_SLACK
     if len(perturbed) + len(distance) > limit or max(len(perturbed), len(distance)) > MAX_PROGRAM_BYTES:
         raise ProgramError(
             f"the programs that audits run have {len(perturbed)} and {len(distance)} bytes, together over {limit}: "
             "use exact mode, or a model of fewer tensors"
         )
+    if program.is_deep or any(map(exceeds_common_limits, programs, (len(perturbed), len(distance)))):
+        raise ProgramError(f"audits would run {DEEP.name}: use exact mode, or a model of fewer layers")
     return Derived(perturbed=perturbed, distance=distance)
 
 

@@ -148,7 +148,7 @@ STRUCTURE = {
     "more than one key input": changed(inputs=(BASE.inputs[7], Input("key", "other", "u32", (2,)))),
     "more than one noise input": changed(inputs=(Input("noise", "a", "u32", (2,)), Input("noise", "b", "u32", (2,)))),
     "2 different batch sizes": changed(inputs=(Input("batch", "a", "u8", (3,)), Input("batch", "b", "u8", (4,)))),
-    "4097 inputs, more than 4096": changed(inputs=tuple(Input("state", f"x{i}", "f32", ()) for i in range(4097))),
+    "8193 inputs, more than 8192": changed(inputs=tuple(Input("state", f"x{i}", "f32", ()) for i in range(8193))),
     "state 'a': follows 'b'; names must ascend strictly": changed(state=(Named("b", 0), Named("a", 0))),
     "state 'a': follows 'a'": changed(state=(Named("a", 0), Named("a", 1))),
     "metrics 'a': follows 'a'": changed(metrics=(Named("a", 0), Named("a", 1))),
@@ -277,8 +277,8 @@ def test_bytes_that_are_not_a_program_are_refused() -> None:
             decode_program(data)
 
 
-def test_a_program_above_one_mebibyte_is_refused() -> None:
-    refuse(changed(nodes=(Node("fill", (1 << 60,) * 120_000, ()),)), "allowed")
+def test_a_program_above_three_mebibytes_is_refused() -> None:
+    refuse(changed(nodes=(Node("fill", (1 << 60,) * 360_000, ()),)), "allowed")
 
 
 MISTYPED = [
