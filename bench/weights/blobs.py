@@ -45,7 +45,7 @@ from solvent.runtime.pallets.session.storage import Member
 from solvent.runtime.parameters import TESTNET, TOKEN
 from solvent.runtime.state import State
 from solvent.runtime.trees import depth_of, hash_pair, hash_tagged
-from solvent.runtime.vm.program import Input, Named, Node, Program
+from solvent.runtime.vm.program import MAX_EXACT_INPUTS, Input, Named, Node, Program
 
 FIRST_HOLDER = 10_000
 HOLDERS = LIVE_AVAILABILITY.maximum_holders - 1
@@ -100,7 +100,7 @@ def placements(world: World) -> Iterator[Case]:
     world.write(lambda state: put_placement(state, placed, "placed", True, FINALIZED))
     world.write(lambda state: put_placement(state, asked, "placing", False, FINALIZED + 9))
     yield Case("blobs.sign_receipt", call(holder(SEATS - 1), blobs.SignReceipt(asked)))
-    key = blobs.ChallengeKey(placed, holder(0), LIVE_AVAILABILITY.maximum_items - 1, CHUNKS - 1)
+    key = blobs.ChallengeKey(placed, holder(0), MAX_EXACT_INPUTS - 1, CHUNKS - 1)
     yield Case("blobs.challenge_chunk", call(fat.CHALLENGER, blobs.ChallengeChunk(*fields_of(key))))
     world.write(lambda state: put_challenge(state, key, FINALIZED + 9))
     answer = blobs.PostChunk(key.placement, key.item, key.chunk, CHUNK, PATH)
@@ -158,7 +158,7 @@ def put_placement(state: State, name: bytes, status: str, signed: bool, deadline
     root = chunk_leaf(CHUNK)
     for height, sibling in enumerate(PATH):
         root = hash_pair(sibling, root) if (CHUNKS - 1) >> height & 1 else hash_pair(root, sibling)
-    items = (blobs.Item(root, LIVE_AVAILABILITY.maximum_bytes),) * LIVE_AVAILABILITY.maximum_items
+    items = (blobs.Item(root, LIVE_AVAILABILITY.maximum_bytes),) * MAX_EXACT_INPUTS
     blobs.ITEMS.put(state, name, items)
     give_held(state, fat.SUBMITTER, fat.BOND, {blobs.pot_reason(name): pot})
     for seat in seats:

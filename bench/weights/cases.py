@@ -133,6 +133,7 @@ def market_tasks(world: World) -> Iterator[Case]:
     """Yield the tasks pallet's cases: long names and a long history. ``tasks.submit.*`` have larger programs."""
     world.write(lambda state: give_held(state, account(30), 10**9 * TOKEN, {}))
     small = fat.wide_program(fat.SMALL_NODES)
+    world.write(lambda state: system.RUNTIME_VERSION.put(state, system.RULES_VERSION))  # for deep programs
     for name, unit, units, args in submissions(small):
         yield Case(name, call(account(30), args), CACHE.clear, unit=unit, units=units)
     deep, setup, loops = map(check_program, (of_activations(), of_setup(), of_loops()))

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from solvent.bench.weights import fat_task as fat
+from solvent.bench.weights.large_programs import largest, of_distinct_tensors
 from solvent.bench.weights.weighing import (
     FINALIZED,
     NUMBER,
@@ -29,13 +30,21 @@ from solvent.runtime.pallets import disputes, proofs, tasks
 from solvent.runtime.pallets.disputes.calls import weigh_play
 from solvent.runtime.pallets.disputes.open_disputes import join
 from solvent.runtime.pallets.disputes.storage import TIMEOUTS, Timeout
+from solvent.runtime.pallets.tasks.programs import check_bytes, put_program
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
+from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.index import measure_index
 from solvent.runtime.vm.job import Claim
+from solvent.runtime.vm.program import Program
 from solvent.runtime.weights import CALLS
 
 PADDING = 2_000
-"""Nodes that make the step as wide as the largest program that fits into a block."""
+"""Nodes that make the step wide."""
+LARGEST_MOVE = "tasks.program.byte.move"
+"""The case of a move about the largest program."""
+LISTINGS = 3
+"""The most times that one call lists a state's tensors."""
 OTHERS = 64
 """Other disputes about the task."""
 SEGMENT = 1
@@ -101,7 +110,8 @@ def heaviest_positions() -> dict[str, Position]:
 def moves(world: World) -> Iterator[Case]:
     """Yield ``disputes.play.*``: one case for each kind of move."""
     name = put_disputed_task(world)
-    for number, (kind, position) in enumerate(heaviest_positions().items(), 1):
+    positions = heaviest_positions()
+    for number, (kind, position) in enumerate(positions.items(), 1):
         world.write(partial(put_dispute, name=name, number=number, position=position))
         mover = fat.SOLVER if position.mover is Party.DEFENDER else fat.CHALLENGER
         played = disputes.Play(number, position.number, position.move)
@@ -109,6 +119,44 @@ def moves(world: World) -> Iterator[Case]:
         yield Case(f"disputes.play.{kind}", call(mover, played), unit="disputes.play.group", units=executes)
     yield Case("disputes.timeout", defender_timeout(1))
     yield Case("disputes.stale", stale_deadline(1))
+    yield move_about_largest(world, name, len(positions) + 1, positions["PostGroup product"])
+    yield tensors_of_widest(world)
+
+
+def move_about_largest(world: World, name: bytes, number: int, position: Position) -> Case:
+    """Return the case of a whole move about the largest program, for each byte that it loads.
+
+    That program begins like the one that was played, so the position holds for it too.
+    """
+    program = put_alone(world, largest())
+    claim = position.game.claim
+    game = replace(position.game, claim=replace(claim, job=replace(claim.job, program=program.root)))
+    world.write(lambda state: put_record(state, name, number, fat.CHALLENGER, game, position.number))
+    played = disputes.Play(number, position.number, position.move)
+    loaded = program.encoded_bytes + measure_index(program.summary)
+    return Case(LARGEST_MOVE, call(fat.SOLVER, played), repeats=loaded)
+
+
+def tensors_of_widest(world: World) -> Case:
+    """Return the case of listing the most tensors, as often as one call does."""
+    program = put_alone(world, of_distinct_tensors())
+
+    def run(ctx: Context) -> None:
+        for _ in range(LISTINGS):
+            tuple(tasks.checked_program(ctx, program.root).state)
+
+    return Case("tasks.program.tensor", run, repeats=len(program.state))
+
+
+def put_alone(world: World, program: Program) -> CheckedProgram:
+    """Commit a program without a task."""
+    data = encode(program)
+
+    def prepare(state: State) -> None:
+        put_program(state, data)
+
+    world.write(prepare)
+    return check_bytes(data)
 
 
 def put_disputed_task(world: World) -> bytes:

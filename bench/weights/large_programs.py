@@ -11,11 +11,21 @@ from collections.abc import Callable, Iterator
 from solvent.bench.weights import fat_task as fat
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.tasks.programs import count_weighed_bytes
 from solvent.runtime.vm.blocks import VISITS_PER_SOFTMAX
-from solvent.runtime.vm.check import check_program
-from solvent.runtime.vm.program import Input, Named, Node, Program
+from solvent.runtime.vm.check import MAX_NAME, check_program
+from solvent.runtime.vm.program import (
+    MAX_EXACT_INPUTS,
+    MAX_EXACT_NODES,
+    MAX_EXACT_PROGRAM_BYTES,
+    Input,
+    Named,
+    Node,
+    Program,
+)
 
-DISTINCT_NODES, IDENTICAL_NODES, TENSORS = 2_000, 12_000, 4_000
+DISTINCT_NODES, IDENTICAL_NODES, TENSORS = 2_000, 12_000, MAX_EXACT_INPUTS
+MOST_NODES = MAX_EXACT_NODES
 SIDE = 60
 """Columns f32[n, 1] and rows f32[1, m] that nodes combine: SIDE * SIDE pairs of types."""
 
@@ -25,6 +35,7 @@ Maker = Callable[[int, int, int], Node]
 
 _LINE = tuple(word for slot in range(2, 29) for word in (0, slot, slot))
 """27 additions, each of the result before it to itself."""
+_HIGHEST_RANK = (1,) * 8
 
 DISTINCT: dict[str, Maker] = {
     "add": lambda number, column, row: Node("add", (), (column, row)),
@@ -43,6 +54,7 @@ IDENTICAL = {
     "matmul": Node("matmul", (0, 1), (1, 1)),
     "reshape": Node("reshape", (1, 1, 1, 1, 1, 1, 1, 1), (1,)),
     "concat": Node("concat", (1,), (1,) * 8),
+    "long_map": Node("map", (1, 0, 4, 26, 27, 28, 29, *_LINE), (1, 1)),
 }
 """What the rest of a program may be: the shortest nodes, and long ones."""
 
@@ -65,13 +77,30 @@ def of_identical_nodes(node: Node) -> Program:
     return Program(1, inputs, (Node("fill", (0, 1, 1), ()), *(node,) * count), (Named("w", 0),), ())
 
 
-def of_tensors() -> tuple[Program, Program]:
-    """Build a program with the most state tensors, under short names, and its init program."""
-    names = sorted(f"{number:x}" for number in range(TENSORS))
-    inputs = tuple(Input("state", name, "f32", ()) for name in names)
+def of_tensors(name_length: int = 0, shape: tuple[int, ...] = ()) -> tuple[Program, Program]:
+    """Build a program with the most state tensors, and its init program. Names are as short as they can be."""
+    names = sorted(f"{number:x}".zfill(name_length) for number in range(TENSORS))
+    inputs = tuple(Input("state", name, "f32", shape) for name in names)
     leaves = tuple(Named(name, number) for number, name in enumerate(names))
-    start = tuple(Node("fill", (0,), ()) for _ in names)
+    start = tuple(Node("fill", (0, *shape), ()) for _ in names)
     return Program(1, inputs, (), leaves, ()), Program(1, (), start, leaves, ())
+
+
+def of_distinct_tensors() -> Program:
+    """Build a program whose state takes longest to list: the most tensors, with long names and different shapes."""
+    program, _ = of_tensors(MAX_NAME)
+    shapes = ((1 + number, *_HIGHEST_RANK[1:]) for number in range(TENSORS))
+    inputs = tuple(replace(source, shape=shape) for source, shape in zip(program.inputs, shapes, strict=True))
+    return replace(program, inputs=inputs)
+
+
+def largest() -> Program:
+    """Build `fat.wide_program` with the most nodes and values, and nearly the most bytes."""
+    program = fat.wide_program(0)
+    count = MOST_NODES - len(program.nodes)
+    maps = (Node("map", (1, 0, 4, 3, 4, 5, 6, *_LINE[: 3 * lines]), (1, 1)) for lines in range(27, 3, -1))
+    padding = next(node for node in maps if MAX_EXACT_NODES * len(encode(node)) < MAX_EXACT_PROGRAM_BYTES)
+    return replace(program, nodes=program.nodes + (padding,) * count)
 
 
 def of_activations() -> Program:
@@ -114,10 +143,18 @@ def submissions(small: Program) -> Iterator[tuple[str, str, int, tasks.SubmitCou
         yield f"tasks.submit.distinct_{name}", "tasks.submit.node", counted.distinct_nodes, counted
     for name, node in IDENTICAL.items():
         counted = _counted(of_identical_nodes(node), fat.init_program())
-        yield f"tasks.submit.alike_{name}", "tasks.submit.byte", len(counted.submission.program), counted
-    counted = _counted(*of_tensors())
-    length = len(counted.submission.program) + len(counted.submission.init_program)
-    yield "tasks.submit.tensors", "tasks.submit.byte", length, counted
+        yield f"tasks.submit.alike_{name}", "tasks.submit.byte", _count_bytes(counted), counted
+    for name, programs in (
+        ("tensors", of_tensors()),
+        ("long_tensors", of_tensors(MAX_NAME, _HIGHEST_RANK)),
+        ("largest", (largest(), fat.init_program())),
+    ):
+        counted = _counted(*programs)
+        yield f"tasks.submit.{name}", "tasks.submit.byte", _count_bytes(counted), counted
+
+
+def _count_bytes(counted: tasks.SubmitCounted) -> int:
+    return count_weighed_bytes(counted.submission.program) + count_weighed_bytes(counted.submission.init_program)
 
 
 def _counted(program: Program, init: Program) -> tasks.SubmitCounted:

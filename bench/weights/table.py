@@ -15,6 +15,7 @@ from pathlib import Path
 
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.weights.cases import LONG_REMARK, all_cases
+from solvent.bench.weights.disputes import LARGEST_MOVE
 from solvent.bench.weights.shapes import Timing, time_shapes
 from solvent.bench.weights.weighing import Case, open_world, weigh
 from solvent.node.config import development_genesis
@@ -112,10 +113,19 @@ def run(
         f"Committed below the measurement itself: {', '.join(below) or 'none'}.",
         *([f"Without a case, and so set by hand: {', '.join(lacking)}."] if lacking else []),
         *([f"Shapes over {MAX_OVERRUN} times their weight: {'; '.join(overrun) or 'none'}."] if timings else []),
+        *(_describe_largest_move(case, cost) for case, cost in costs if case.name == LARGEST_MOVE),
         *([f"Wrote {target.name}."] if target is not None else []),
     )
     tables = (_table(entries, proposed, committed), *([_shapes_table(timings)] if timings else []))
     return Report("weights", figures, tables, remarks)
+
+
+def _describe_largest_move(case: Case, cost: int) -> str:
+    weight = weights.CALLS["disputes.play"] + weights.CALLS["tasks.program.byte"] * case.repeats
+    return (
+        f"A move about the largest program weighs {weight / 1e6:.1f} ms apart from its scalar operations, "
+        f"and took {cost / 1e6:.1f} ms with them."
+    )
 
 
 def rewrite(text: str, proposed: Mapping[str, int]) -> str:

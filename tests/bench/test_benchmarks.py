@@ -86,7 +86,7 @@ def test_the_longest_game_of_every_model_is_within_the_target() -> None:
 @pytest.mark.extended
 @pytest.mark.thorough
 def test_every_call_has_a_case_that_measures_its_weight(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, few in (("DISTINCT_NODES", 120), ("IDENTICAL_NODES", 400), ("TENSORS", 40)):
+    for name, few in (("DISTINCT_NODES", 120), ("IDENTICAL_NODES", 400), ("TENSORS", 40), ("MOST_NODES", 400)):
         monkeypatch.setattr(f"solvent.bench.weights.large_programs.{name}", few)
     monkeypatch.setattr("solvent.bench.weights.disputes.PADDING", 20)
     monkeypatch.setattr("solvent.bench.weights.sortition.LARGEST", 300)
