@@ -6,7 +6,7 @@ time. Workers run faster kernels, which must match these definitions bit for bit
 Read in this order:
 
 1. `program` and `job`: one training step as a graph, and the claim that some steps lead from one state to another.
-2. `check` and `gas`: which programs are valid, and what they cost.
+2. `check` and `gas`: which programs are valid, and what they cost. `index` reads a part of a checked one.
 3. `operator_base` and `operators`: an operator is a shape rule and a *recipe*, the scalar operations behind each output
    element. The ``operators_*`` modules define them by family; `operators_elementwise` is the simplest.
 4. `instructions`, `recipes` and `interpreter`: how a recipe is written, looked up and executed. `reference` executes a

@@ -17,7 +17,7 @@ from solvent.runtime.errors import DispatchError, InvalidExtrinsic
 from solvent.runtime.executive import apply_extrinsic, validate_extrinsic
 from solvent.runtime.pallet import Context, Pallet
 from solvent.runtime.pallets import caps, disputes, proofs, proxy, system, tasks, transaction_payment, utility
-from solvent.runtime.parameters import DEV, TOKEN
+from solvent.runtime.parameters import TESTNET, TOKEN
 from solvent.runtime.state import Map
 from tests.runtime.market.market import SOLVERS, Market
 from tests.support import probe
@@ -26,7 +26,7 @@ from tests.support.ledger import DevChain
 
 PALLET = Pallet("race")
 TAKEN: Map[int, bool] = PALLET.map("taken", U63, bool)
-PERCENT = DEV.block.weight_limit // 100
+PERCENT = TESTNET.block.weight_limit // 100
 
 
 class Take(Record):
@@ -131,13 +131,14 @@ def test_a_failing_move_that_cannot_pay_is_invalid(chain: TestChain) -> None:
 
 
 def test_revoking_proxies_goes_ahead_of_tips_but_does_not_pause_the_clock(chain: TestChain) -> None:
+    chain.narrow_blocks(weight_limit=50 * PERCENT)
     keys = [account(f"//Key{number}") for number in range(proxy.MAXIMUM_PROXIES)]
     chain.author(*(("//Bob", proxy.AddProxy(key, caps.SUBMITTER, 0)) for key in keys))
     removal = validate_extrinsic(chain.state, chain.head, chain.sign("//Bob", proxy.RemoveProxy(keys[0])))
     tipped = validate_extrinsic(chain.state, chain.head, chain.sign("//Alice", Work(0), tip=1000 * TOKEN))
     assert removal.priority > tipped.priority
     receipts = chain.author(*(("//Bob", proxy.RemoveProxy(key)) for key in keys))
-    assert sum(receipt.weight for receipt in receipts if receipt.ok) > 25 * PERCENT
+    assert sum(receipt.weight for receipt in receipts if receipt.ok) > 50 * PERCENT // 4
     assert system.CLOCK_LIMIT.get(chain.state) > system.CLOCK.get(chain.state)
 
 

@@ -100,7 +100,7 @@ def check_weight(length: int, distinct: int | None = None) -> int:
 def count_weighed_bytes(data: bytes) -> int:
     """Return the weighed length of an encoded program: bytes beyond `SHORT_RECORD` a record count an eighth."""
     cheap_bytes = max(len(data) - SHORT_RECORD * bound_records(data), 0)
-    return len(data) - cheap_bytes * 7 // 8
+    return len(data) - cheap_bytes + cheap_bytes // 8
 
 
 def weigh_schedules(programs: Sequence[bytes]) -> int:
