@@ -12,10 +12,10 @@ from solvent.ml.submitter.accounting.budget import has_calls_in_mempool
 from solvent.ml.submitter.accounting.task_names import Note
 from solvent.ml.submitter.train_call.reuse.stored_tasks import (
     is_in_series,
-    name_after_run,
     read_chain_notes,
     read_fingerprint,
     read_live_task,
+    read_named_notes,
 )
 from solvent.runtime.pallets import tasks
 
@@ -25,12 +25,8 @@ _HELD: dict[tuple[str, int], int | None] = {}
 
 def choose_first_seed(client: Client, signer: bytes, name: str, seed: int) -> int | None:
     """Return the seed of the training that is paid for under a ``name``, or else the script's own ``seed``."""
-    named = {
-        task_id: note
-        for task_id, note in read_chain_notes(client).items()
-        if name in (name_after_run(task_id, note).name, f"0x{task_id.hex()}")
-    }
-    _HELD[name, seed] = _choose(_list_paid_seeds(client, signer, named), seed, default=seed)
+    paid_seeds = _list_paid_seeds(client, signer, read_named_notes(client, name))
+    _HELD[name, seed] = _choose(paid_seeds, seed, default=seed)
     return _HELD[name, seed]
 
 

@@ -21,10 +21,9 @@ from solvent.ml.submitter.train_call.reuse.fingerprint import UNKNOWN, digest_st
 from solvent.ml.submitter.train_call.reuse.identity import TrainingIdentity
 from solvent.ml.submitter.train_call.reuse.stored_tasks import (
     is_in_series,
-    name_after_run,
-    read_chain_notes,
     read_fingerprint,
     read_live_task,
+    read_named_notes,
 )
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 
@@ -137,12 +136,8 @@ class RequestedTraining:
 
     def _list_candidates(self) -> Iterator[EarlierTask]:
         """Yield the tasks that may be this training; if the user gave a name, all that it names and no other."""
-        for task_id, stored_note in read_chain_notes(self.client).items():
-            note = name_after_run(task_id, stored_note)
+        for task_id, note in read_named_notes(self.client, self.name if self.is_named else None).items():
             theirs = read_fingerprint(task_id)
-            is_confirmed = self.name == f"0x{task_id.hex()}"
-            if self.is_named and self.name != note.name and not is_confirmed:
-                continue
             if self.is_series and theirs.has_derived_seed and not is_in_series(note.name, self.name):
                 continue  # under another name, a seeded loop passes the same states
             verdict = self.identity.compare(task_id, note)
@@ -154,7 +149,7 @@ class RequestedTraining:
                 fingerprint=theirs,
                 verdict=verdict,
                 is_alive=read_live_task(self.client, task_id) is not None,
-                is_confirmed=is_confirmed,
+                is_confirmed=self.name == f"0x{task_id.hex()}",
                 was_loaded_by_this_process=was_loaded_by_this_process(task_id),
             )
             yield self._compare_start(task)

@@ -54,6 +54,12 @@ def read_chain_notes(client: Client) -> dict[bytes, Note]:
     return {task_id: note for task_id, note in read_notes() if note.chain == chain}
 
 
+def read_named_notes(client: Client, name: str | None) -> dict[bytes, Note]:
+    """Return the `read_chain_notes` under their trainings' names; with a ``name``, those that have it as name or id."""
+    notes = {task_id: _name_after_run(task_id, note) for task_id, note in read_chain_notes(client).items()}
+    return {task_id: note for task_id, note in notes.items() if name in (None, note.name, f"0x{task_id.hex()}")}
+
+
 def read_live_task(client: Client, task_id: bytes) -> Task | None:
     """Return a task on chain, if it has a result or may still get one."""
     task: Task | None = client.read(tasks.TASKS, task_id)
@@ -72,7 +78,7 @@ def is_first_part(note: Note) -> bool:
     return spec.first_step + spec.steps < spec.scalar_rows
 
 
-def name_after_run(task_id: bytes, note: Note) -> Note:
+def _name_after_run(task_id: bytes, note: Note) -> Note:
     """Return the note of a training's first part, such as ``mnist.1``, under the name of the whole training."""
     if not note.training or not note.name.endswith(".1"):
         return note

@@ -20,9 +20,9 @@ from solvent.ml.submitter.train_call.compilation import compile_training
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining, identify_training
 from solvent.ml.submitter.train_call.reuse.stored_tasks import (
     decode_spec,
-    read_chain_notes,
     read_fingerprint,
     read_live_task,
+    read_named_notes,
 )
 from solvent.ml.submitter.train_call.user_objects import QuietObjects, UserObjects
 from solvent.ml.training.updates import RECORDED_ORDER
@@ -89,10 +89,9 @@ def _identify(call: TrainingCall, objects: UserObjects) -> RequestedTraining:
 def list_released(client: Client, samples: int, name: str | None) -> set[bytes]:
     """Return the tasks of ``samples`` samples that 0.2.0's `solvent.train` paid for, optionally by ``name``."""
     task_ids = set()
-    for task_id, note in read_chain_notes(client).items():
+    for task_id, note in read_named_notes(client, name).items():
         is_from_train_call = note.training and note.spec
-        has_name = name in (None, note.name, f"0x{task_id.hex()}")
-        if not is_from_train_call or not has_name or not read_fingerprint(task_id).is_shuffled:
+        if not is_from_train_call or not read_fingerprint(task_id).is_shuffled:
             continue
         task = read_live_task(client, task_id)
         if task is not None and task.spec.data.sample_count == samples:
