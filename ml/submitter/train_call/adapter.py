@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import Any, NamedTuple
 
-from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.train_call.call import TrainingCall
+from solvent.ml.submitter.train_call.call import NO_STOPS, LoopStops, TrainingCall
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 
@@ -62,23 +61,9 @@ class Adapter(ABC):
         """Return the training on shuffled samples instead of recorded batches, if an earlier payment requires that."""
         return None
 
-    def may_intervene(self) -> bool:
-        """Return whether the user's code may stop or change the training at one of the `stops`."""
-        return False
-
-    def read_keep_policy(self) -> KeepPolicy:
-        """Return which checkpoints the user's code keeps."""
-        return KeepPolicy()
-
-    @property
-    def stops(self) -> Sequence[int]:
-        """The updates after which the user's code reads the weights. The last update may be left out."""
-        return ()
-
-    @property
-    def optional_stops(self) -> Sequence[int]:
-        """The updates after which the user's code saves the weights only if a part ends there anyway."""
-        return ()
+    def read_stops(self) -> LoopStops:
+        """Return where the user's code reads the weights, in the training that was last described."""
+        return NO_STOPS
 
     @abstractmethod
     def adopt(self, requested: RequestedTraining) -> None:

@@ -17,6 +17,7 @@ from torch.optim.lr_scheduler import LRScheduler
 from solvent.client import Client
 from solvent.development import describe_interruption
 from solvent.ml.capture.config import TrainingConfig
+from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.mode_switches import with_training_weights
@@ -77,6 +78,22 @@ class Payer:
     request: Request
     cap: Cap
     name: str | None
+
+
+@dataclass(frozen=True)
+class LoopStops:
+    """Where a library's loop reads the weights, in updates, and what it does there. A plain call has `NO_STOPS`."""
+
+    required: Sequence[int] = ()
+    """Where it must get them. The last update may be left out."""
+    optional: Sequence[int] = ()
+    """Where it saves them only if a part ends there anyway."""
+    may_intervene: bool = False
+    """Whether it may stop or change the training there."""
+    keep_policy: KeepPolicy = field(default_factory=KeepPolicy)
+
+
+NO_STOPS = LoopStops()
 
 
 @dataclass

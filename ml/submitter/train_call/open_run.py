@@ -176,7 +176,7 @@ def _confirm(run: Run, payer: Payer, requested: RequestedTraining) -> _Consent:
     """Show a run's price, and return what the user has agreed to. Raises as `confirm_price`."""
     public_name = _choose_public_name(run, requested)
     allowlist = resolve_allowlist(payer.client, requested.request.readers, requested.identity.account)
-    disk_note = describe_disk(run, requested.keep_policy)
+    disk_note = describe_disk(run, requested.stops.keep_policy)
     limit, covers_fees = confirm_price(run, payer.cap, public_name, allowlist, disk_note)
     return _Consent(limit, covers_fees, public_name)
 

@@ -7,7 +7,6 @@ continues where the first call stopped.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -95,15 +94,10 @@ def _identify(adapter: Adapter, described: UserObjects) -> RequestedTraining:
     A refusal costs nothing, and leaves at most weights in the cache.
     """
     call = adapter.call
-    may_intervene = adapter.may_intervene()
-    keep_policy = adapter.read_keep_policy()
+    stops = adapter.read_stops()
 
     def compile_and_identify(objects: UserObjects) -> RequestedTraining:
-        compiled = compile_training(call, objects)
-        requested = identify_training(call, objects, compiled, adapter.default_name, adapter.stops)
-        return replace(
-            requested, may_intervene=may_intervene, optional_stops=adapter.optional_stops, keep_policy=keep_policy
-        )
+        return identify_training(call, objects, compile_training(call, objects), adapter.default_name, stops)
 
-    task_ends = adapter.stops if may_intervene else ()
+    task_ends = stops.required if stops.may_intervene else ()
     return identify_within_budget(call.payer, described, compile_and_identify, task_ends)

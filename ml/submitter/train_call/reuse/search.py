@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import cached_property
 
 from solvent.client import Client
 from solvent.keys import account_of
-from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.equivalence import Verdict
 from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.request import Request
-from solvent.ml.submitter.train_call.call import TrainingCall
+from solvent.ml.submitter.train_call.call import NO_STOPS, LoopStops, TrainingCall
 from solvent.ml.submitter.train_call.compilation import CompiledTraining
 from solvent.ml.submitter.train_call.model_origin import was_loaded_by_this_process
 from solvent.ml.submitter.train_call.reuse.decision import Decision, EarlierTask, Rule, decide, is_same_training
@@ -46,20 +45,20 @@ OWN_DRAWS = ". If the script draws or splits its data at random, set the seed {s
 
 
 def identify_training(
-    call: TrainingCall, objects: UserObjects, compiled: CompiledTraining, default_name: str, stops: Sequence[int] = ()
+    call: TrainingCall, objects: UserObjects, compiled: CompiledTraining, default_name: str, stops: LoopStops = NO_STOPS
 ) -> RequestedTraining:
-    """Fingerprint a compiled training. Its weights are read after each of the ``stops``, in updates, and at its end."""
+    """Fingerprint a compiled training. Its weights are read after each of the ``stops``, and at its end."""
     payer = call.payer
     account = account_of(payer.secret_key)
     updates = objects.config.steps
-    last_updates = [stop for stop in sorted({*stops, updates}) if 0 < stop <= updates]
+    last_updates = [stop for stop in sorted({*stops.required, updates}) if 0 < stop <= updates]
     end_steps = tuple(compiled.bundle.update_ends[update - 1] for update in last_updates)
 
     initial = objects.config.initial
     fingerprint = take_fingerprint(objects, account, payer.request, compiled.bundle, initial, call.origin.weights)
     if call.continues_training:  # only the state that they start from tells the calls of a loop apart
         fingerprint = replace(fingerprint, origin=f"{call.start_digest} {compiled.optimizer_digest}")
-    fingerprint = replace(fingerprint, is_loop=bool(stops), seed=call.script_seed, stream=call.stream)
+    fingerprint = replace(fingerprint, is_loop=bool(stops.required), seed=call.script_seed, stream=call.stream)
     plan: Single | Stops = Single()
     if len(end_steps) > 1:
         plan = Stops(end_steps)
@@ -72,6 +71,7 @@ def identify_training(
         request=replace(payer.request, start=compiled.start),
         name=payer.name or default_name,
         is_named=call.own_name is not None,
+        stops=stops,
         is_series=payer.name != call.own_name,
         held_results=call.origin.tasks,
         has_adopted_seed=call.replaced_seed is not None,
@@ -90,11 +90,7 @@ class RequestedTraining:
     name: str
     is_named: bool
     """Whether the user gave the name; otherwise it is a suggestion."""
-    may_intervene: bool = False
-    """Whether a trainer may stop or change the training where it reads the weights."""
-    optional_stops: Sequence[int] = ()
-    """The updates after which a trainer saves the weights only if a part ends there anyway."""
-    keep_policy: KeepPolicy = field(default_factory=KeepPolicy)
+    stops: LoopStops = NO_STOPS
     is_series: bool = False
     """Whether the user gave the name to this call and to the one before it."""
     held_results: Sequence[bytes] = ()

@@ -70,9 +70,9 @@ def divide_loop(run: Run, requested: RequestedTraining, sent: TaskSpec | None, c
     request = run.request
     is_divided_by_gas = False
     if sent is None:
-        is_divided_by_gas = _try_short_parts(run, requested.optional_stops, cap, name)
+        is_divided_by_gas = _try_short_parts(run, requested.stops.optional, cap, name)
     elif sent.steps not in _get_stops(run):  # the earlier call added that stop
-        later_stops = [stop for stop in _add_stops(run, requested.optional_stops) if stop > sent.steps]
+        later_stops = [stop for stop in _add_stops(run, requested.stops.optional) if stop > sent.steps]
         run.replan(Stops((sent.steps, *later_stops)), request)
     parts = run.plan
     if not isinstance(parts, Stops):
@@ -84,7 +84,8 @@ def divide_loop(run: Run, requested: RequestedTraining, sent: TaskSpec | None, c
         return
 
     # Only an exact checkpoint can be computed again, if its solver does not serve it.
-    may_merge = sent is None and not requested.may_intervene and not is_divided_by_gas and request.mode == tasks.EXACT
+    is_exact = request.mode == tasks.EXACT
+    may_merge = is_exact and sent is None and not requested.stops.may_intervene and not is_divided_by_gas
     if may_merge and not _saves_disk_in_parts(run, requested, cap, name) and _try_one_task(run, parts.steps):
         return
     run.replan(InterimStops(parts.steps), request)
@@ -116,7 +117,7 @@ def _try_short_parts(run: Run, optional_stops: Sequence[int], cap: Cap, name: st
 def _saves_disk_in_parts(run: Run, requested: RequestedTraining, cap: Cap, name: str) -> bool:
     """Return whether one task would pile up large states that the trainer does not keep, and parts are affordable."""
     stops = len(_get_stops(run))
-    kept = requested.keep_policy.checkpoints
+    kept = requested.stops.keep_policy.checkpoints
     if kept is None or stops > MAX_PARTS:
         return False
     surplus = (stops - max(kept, 1)) * measure_run(run.quote).result

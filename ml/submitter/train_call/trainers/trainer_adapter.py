@@ -18,7 +18,6 @@ from solvent.client import Client
 from solvent.errors import RpcFailed
 from solvent.following import fetch_losses
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
-from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.host.garbage import collect_earlier_trainings, collecting_only_new_objects
 from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.accounting.journal import EntryState
@@ -29,7 +28,7 @@ from solvent.ml.submitter.plan import CheckpointStops, Stops
 from solvent.ml.submitter.retry import patiently
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
-from solvent.ml.submitter.train_call.call import TrainingCall, await_round, follow_round
+from solvent.ml.submitter.train_call.call import LoopStops, TrainingCall, await_round, follow_round
 from solvent.ml.submitter.train_call.compilation import read_tried_format
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.reuse.earlier_releases.earlier_calls import continuing_earlier_release
@@ -144,19 +143,9 @@ class TrainerAdapter(Adapter):
         seed = first_seed if self.call.has_checkpoint else self.call.seed.value
         return UserObjects(self._loop.record(seed, first_seed, **self._settings))
 
-    def may_intervene(self) -> bool:
-        return self._loop.may_intervene()
-
-    def read_keep_policy(self) -> KeepPolicy:
-        return self._loop.read_keep_policy()
-
-    @property
-    def stops(self) -> Sequence[int]:
-        return self._loop.stops
-
-    @property
-    def optional_stops(self) -> Sequence[int]:
-        return sorted(self._loop.optional_stops - {0})
+    def read_stops(self) -> LoopStops:
+        loop = self._loop
+        return LoopStops(loop.stops, sorted(loop.optional_stops - {0}), loop.may_intervene(), loop.read_keep_policy())
 
     def adopt(self, requested: RequestedTraining) -> None:
         self._loop.adopt(requested.objects.config)
