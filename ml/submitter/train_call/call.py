@@ -40,7 +40,6 @@ from solvent.ml.submitter.train_call.model_origin import (
     StateDigests,
     remember_advanced,
     remember_checkpoint,
-    remember_optimizer_state,
     remember_result,
 )
 from solvent.ml.submitter.train_call.optimizer_state import (
@@ -209,14 +208,12 @@ class TrainingCall:
         model = unwrap(self.model)
         with with_training_weights(model):
             roots = load_weights(trained, model)
-        optimizer_digest = None
+        optimizer_digest = ""
         if self.advances:
             roots |= load_optimizer(optimizer, model, trained, self.carried, updates)
             optimizer_digest = digest_optimizer_roots(read_optimizer_state(model, optimizer), roots)
         # By these digests a later call finds the task that its objects come from, and uploads nothing.
-        remember_result(trained.name, self.model, known=roots)
-        if optimizer_digest is not None:
-            remember_optimizer_state(trained.name, optimizer_digest)
+        remember_result(trained.name, self.model, optimizer_digest, roots)
         self.certified.note_loaded(trained)
 
     def advance(self, data: Any, scheduler: LRScheduler | None, config: TrainingConfig) -> None:

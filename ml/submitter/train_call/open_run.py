@@ -13,9 +13,9 @@ What happens depends on what became of the task that an earlier call sent for th
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from operator import attrgetter
-from typing import NamedTuple
 
 from solvent.ml.submitter.accounting.budget import has_calls_in_mempool
 from solvent.ml.submitter.accounting.journal import EntryState, Journal, find_run, read_plan
@@ -46,14 +46,6 @@ WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scal
 """The fields of a spec that follow from its bundle. Two specs that agree in them need the same uploads."""
 
 
-class _Consent(NamedTuple):
-    """The budget that the user has accepted for a new run, and the public name that its price includes."""
-
-    limit: int
-    covers_fees: bool
-    public_name: str
-
-
 def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) -> Run:
     """Return an earlier call's run, or start one if the price is accepted. A new run's journal keeps the ``extras``.
 
@@ -79,7 +71,7 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
 
     run = _create_run(payer, requested, sent=earlier if task is None else None)
     first_spec = run.quote.rounds[0][0].offer.spec
-    consent = _confirm(run, payer, requested)
+    start = _confirm(run, payer, requested, extras)
 
     if earlier is not None and task is None:
         # Pricing takes long. The interrupted call's task may have arrived by now, or still may. A new spec would have
@@ -91,7 +83,7 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
             task = read_live_task(payer.client, earlier.task_id)
             if task is not None:
                 return _open_paid_run(payer, requested, earlier, task.status, extras)
-    _start(run, requested, consent, extras)
+    start()
     return run
 
 
@@ -129,8 +121,8 @@ def _open_paid_run(
     if isinstance(run.plan, Single | CheckpointStops):  # its only task is paid
         run.start(payer.cap.budget or 0, covers_fees=payer.cap.budget is not None, **extras)
     else:
-        consent = _confirm(run, payer, requested)
-        _start(run, requested, consent, extras)
+        start = _confirm(run, payer, requested, extras)
+        start()
     return run
 
 
@@ -172,19 +164,14 @@ def _create_run(payer: Payer, requested: RequestedTraining, sent: EarlierTask | 
     return run
 
 
-def _confirm(run: Run, payer: Payer, requested: RequestedTraining) -> _Consent:
-    """Show a run's price, and return what the user has agreed to. Raises as `confirm_price`."""
+def _confirm(run: Run, payer: Payer, requested: RequestedTraining, extras: Mapping[str, str]) -> Callable[[], None]:
+    """Show a run's price, and return the `Run.start` that the user has agreed to. Raises as `confirm_price`."""
     public_name = _choose_public_name(run, requested)
     allowlist = resolve_allowlist(payer.client, requested.request.readers, requested.identity.account)
     disk_note = describe_disk(run, requested.stops.keep_policy)
     limit, covers_fees = confirm_price(run, payer.cap, public_name, allowlist, disk_note)
-    return _Consent(limit, covers_fees, public_name)
-
-
-def _start(run: Run, requested: RequestedTraining, consent: _Consent, extras: Mapping[str, str]) -> None:
-    """Write a run's journal. Nothing is paid yet."""
     training_digest = requested.identity.fingerprint.compiled
-    run.start(consent.limit, consent.covers_fees, training=training_digest, public=consent.public_name, **extras)
+    return partial(run.start, limit, covers_fees, training=training_digest, public=public_name, **extras)
 
 
 def _choose_public_name(run: Run, requested: RequestedTraining) -> str:
