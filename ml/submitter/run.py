@@ -372,9 +372,9 @@ class Run:
         record_costs(context)
         interim = check_interim_proofs(context)
         if interim.refuted is not None:
-            roll_back(context, interim.refuted.round_number)
+            roll_back(context, interim.refuted.round)
             self._collector.restart_clock()
-            yield TaskReplaced(interim.refuted.entry.name, "has a refuted proof")
+            yield TaskReplaced(interim.refuted.name, "has a refuted proof")
         return interim
 
     def _has_node_space(self, interim: InterimProofs) -> bool:

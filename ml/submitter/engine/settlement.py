@@ -27,18 +27,12 @@ UNSAVED = (
 )
 
 
-class RefutedProof(NamedTuple):
-    """A task of a finished round that no longer has the proof from which the run went on."""
-
-    round_number: int
-    entry: Entry
-
-
 class InterimProofs(NamedTuple):
     """The state of the interim tasks in a run's finished rounds, up to the first whose proof was refuted."""
 
     unsettled: list[Entry]
-    refuted: RefutedProof | None
+    refuted: Entry | None
+    """A task that no longer has the proof from which the run went on."""
 
 
 def record_costs(context: RunContext) -> None:
@@ -80,7 +74,7 @@ def check_interim_proofs(context: RunContext) -> InterimProofs:
     journal = context.journal
     entries = {entry.task: entry for entry in journal.entries}
     unsettled: list[Entry] = []
-    for round_number, finished_round in enumerate(journal.rounds):
+    for finished_round in journal.rounds:
         for finished in finished_round.tasks.values():
             entry = entries[finished.task]
             if entry.is_settled or not finished.job.is_interim:
@@ -90,7 +84,7 @@ def check_interim_proofs(context: RunContext) -> InterimProofs:
                 if not may_be_pruned(context.client, journal, entry):
                     # This raises if the node does not know the task. Such a node refutes nothing.
                     take_snapshot(context.client, finished.task)
-                return InterimProofs(unsettled, RefutedProof(round_number, entry))
+                return InterimProofs(unsettled, refuted=entry)
             if entry.paid is None:
                 unsettled.append(entry)
             else:  # it has ended in a finalized block, with this proof

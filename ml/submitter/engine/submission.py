@@ -137,7 +137,9 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
             hosted_roots |= base_roots
         if allowlist is not None:
             prepare_recent_proofs(client, sender, secret_key, allowlist)
-        submission = _upload(client, secret_key, bundle, spec, state, allowlist, hosted_roots)
+            submission = _upload_private(client, secret_key, bundle, spec, state, allowlist, hosted_roots)
+        else:
+            submission = _upload_public(client, secret_key, bundle, spec, state, hosted_roots)
 
         # This is the call that pays the escrow.
         call = build_call(client, spec, submission, options, requirements)
@@ -280,24 +282,10 @@ def _hash_start(bundle: Bundle, spec: TaskSpec, state: Tensors) -> dict[str, byt
     return training.bundle.hash_weights(state)
 
 
-def _upload(
-    client: Client,
-    secret_key: bytes,
-    bundle: Bundle,
-    spec: TaskSpec,
-    state: Tensors,
-    allowlist: Allowlist | None,
-    hosted_roots: Set[bytes],
-) -> Record:
-    """Upload a task's blobs unless they are hosted, and return the call that submits it, without its options."""
-    if allowlist is None:
-        return _upload_public(client, secret_key, bundle, spec, state, hosted_roots)
-    return _upload_private(client, secret_key, bundle, spec, state, allowlist, hosted_roots)
-
-
 def _upload_public(
     client: Client, secret_key: bytes, bundle: Bundle, spec: TaskSpec, state: Tensors, hosted_roots: Set[bytes]
 ) -> Record:
+    """Upload a task's blobs unless they are hosted, and return the call that submits it, without its options."""
     from solvent.ml.training.saved_models.companions import upload_companions
 
     start_sizes = [array.nbytes for array in state.values()]
@@ -330,7 +318,7 @@ def _upload_private(
     allowlist: Allowlist,
     hosted_roots: Set[bytes],
 ) -> Record:
-    """Upload the step scalars and the encrypted start state. `seal_samples` has uploaded the samples."""
+    """Do as `_upload_public`, and encrypt the start state. `seal_samples` has uploaded the samples."""
     from solvent.ml.privacy.encryption import sealed_size
     from solvent.ml.privacy.keys import derive_holders_secret, seal_keys
     from solvent.ml.privacy.packs import choose_packs, store_start
