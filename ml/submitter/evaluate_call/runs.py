@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, fields
 from hashlib import blake2b
+from pathlib import Path
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
@@ -17,7 +18,7 @@ from solvent.development import is_own_chain
 from solvent.keys import account_of
 from solvent.machine.directories import data_path
 from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
-from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, list_runs, locked
+from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, list_runs, locked
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.launch.cost_cap import describe_excess, quote_maximum
 from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
@@ -26,6 +27,7 @@ from solvent.ml.submitter.run import SINGLE, Run, fit_price_limits
 from solvent.ml.submitter.tasks.private_tasks import describe_readers, resolve_allowlist
 from solvent.ml.submitter.tasks.task_files import as_compiled
 from solvent.ml.submitter.train_call.confirmation import FULL_ASSURANCE, describe_obstacle
+from solvent.ml.submitter.train_call.reuse.stored_tasks import read_live_task
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
@@ -35,7 +37,6 @@ PUBLIC = "The rows, their labels and the weights become public."
 PRIVATE = "You choose the workers of a private evaluation, so its score convinces others less."
 CHECKED_CHOICE = "checked_choice"
 """A key of a journal's extras, which release 0.5.0 did not write."""
-WITHOUT_RESULT = (tasks.TaskStatus.FAILED, tasks.TaskStatus.CANCELLED, tasks.TaskStatus.EXPIRED)
 
 
 @dataclass(frozen=True)
@@ -74,18 +75,18 @@ def claiming(payment: Payment, digests: Iterable[str], name: str) -> Iterator[No
         yield
 
 
+def _list_own_runs(payment: Payment) -> dict[Path, Journal]:
+    """Return the payer's runs on its chain by folder, the latest first."""
+    owner = (payment.client.genesis_hash(), account_of(payment.secret_key))
+    return {folder: journal for folder, journal in list_runs().items() if (journal.chain, journal.account) == owner}
+
+
 def list_paid_digests(payment: Payment) -> set[str]:
     """Return the digests of the evaluations that release 0.5.0 paid for from this account, unless they failed."""
-    client = payment.client
-    owner = (client.genesis_hash(), account_of(payment.secret_key))
     digests = set()
-    for journal in list_runs().values():
-        if not journal.evaluation_digest or (journal.chain, journal.account) != owner or journal.latest is None:
-            continue
-        if CHECKED_CHOICE in journal.extras:
-            continue
-        task = client.read(tasks.TASKS, journal.latest)
-        if task is not None and task.status not in WITHOUT_RESULT:
+    for journal in _list_own_runs(payment).values():
+        is_of_0_5 = journal.evaluation_digest and CHECKED_CHOICE not in journal.extras
+        if is_of_0_5 and journal.latest is not None and read_live_task(payment.client, journal.latest) is not None:
             digests.add(journal.evaluation_digest)
     return digests
 
@@ -93,9 +94,8 @@ def list_paid_digests(payment: Payment) -> set[str]:
 def open_evaluation(payment: Payment, bundle: Bundle, request: Request, digest: str, name: str) -> Run:
     """Return the run of an earlier call with this digest, or else a new one that has not started. Neither pays."""
     client = payment.client
-    owner = (client.genesis_hash(), account_of(payment.secret_key))
-    for folder, journal in list_runs().items():
-        if journal.evaluation_digest != digest or (journal.chain, journal.account) != owner:
+    for folder, journal in _list_own_runs(payment).items():
+        if journal.evaluation_digest != digest:
             continue
         run = Run.open(folder, payment.secret_key, client)
         if journal.is_finished and client.read(tasks.TASKS, journal.latest) is None:
@@ -143,13 +143,11 @@ def require_affordable(
     payment: Payment, request: Request, own_requests: Sequence[Request], bundles: Sequence[Bundle]
 ) -> None:
     """Raise the `BudgetExceeded` that `start_within_budget` would, unless an earlier call has begun one of these."""
-    client = payment.client
-    owner = (client.genesis_hash(), account_of(payment.secret_key))
-    begun = {journal.evaluation_digest for journal in list_runs().values() if (journal.chain, journal.account) == owner}
+    begun = {journal.evaluation_digest for journal in _list_own_runs(payment).values()}
     if payment.budget is None or any(digest_evaluation(bundle, request) in begun for bundle in bundles):
         return
     runs = [
-        Run.create(payment.secret_key, client, as_compiled(bundle), SINGLE, own_request)
+        Run.create(payment.secret_key, payment.client, as_compiled(bundle), SINGLE, own_request)
         for bundle, own_request in zip(bundles, own_requests, strict=True)
     ]
     _fit_to_budget(runs, payment.budget)
