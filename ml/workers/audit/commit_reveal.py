@@ -11,8 +11,10 @@ from itertools import product
 from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.workers.audit.result_cache import ResultCache, proof_note
+from solvent.ml.workers.audit.witnesses import secret_of
 from solvent.ml.workers.service.open_disputes import has_opened_dispute
 from solvent.ml.workers.service.session import CallFailed, Session
+from solvent.ml.workers.telemetry.event_log import Field
 from solvent.runtime.codec import U32, Hash, Record
 from solvent.runtime.pallets import disputes, jackpot, magnitudes, profiles, proofs, reports, system, tasks
 from solvent.runtime.pallets.disputes import Commitment
@@ -20,7 +22,6 @@ from solvent.runtime.pallets.profiles import Profile, ProfileKey
 from solvent.runtime.pallets.proofs import Audit, Board
 from solvent.runtime.pallets.proofs.storage import HEARING, PASSED
 from solvent.runtime.pallets.tasks import EXACT, Task, TaskSpec, segment_count
-from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.tolerance import MAX_REPLAYS
 
 CONTEST_SINCE = 4
@@ -44,7 +45,7 @@ class Misstated(Record):
 
 def salt_of(session: Session, task_id: bytes, attempt: int) -> bytes:
     """Return the salt that hides this account's challenges of one proof."""
-    return hash_tagged(b"solvent:secret", session.secret_key + task_id + attempt.to_bytes(4, "big") + b"challenge")
+    return secret_of(session, task_id, attempt, b"challenge")
 
 
 def require_bond(session: Session, task_id: bytes, least: int = 0) -> None:
@@ -66,11 +67,8 @@ def commit_challenge(session: Session, task_id: bytes, attempt: int, segment: in
     commitment = disputes.commitment_of(task_id, segment, salt_of(session, task_id, attempt), session.account)
     key = proofs.DisputeKey(task_id, segment, session.account, is_demand=False)
     is_open = session.chain.read(proofs.DISPUTES, key) is not None
-    if is_open or _has_committed(session, task_id, commitment):
-        return
-    require_bond(session, task_id)
-    session.call("disputes", disputes.Commit(task_id, commitment))
-    session.log.event("challenge_committed", task=task_id.hex(), segment=segment)
+    if not is_open:
+        _commit(session, "disputes", disputes.Commit(task_id, commitment), segment=segment)
 
 
 def commit_report_challenge(
@@ -80,13 +78,8 @@ def commit_report_challenge(
     commitment = reports.challenge_of(
         task_id, verifier, segment, claim_index, salt_of(session, task_id, attempt), session.account
     )
-    if _has_committed(session, task_id, commitment):
-        return
-    require_bond(session, task_id)
-    session.call("disputes", disputes.Commit(task_id, commitment))
-    session.log.event(
-        "challenge_committed", task=task_id.hex(), segment=segment, verifier=verifier.hex(), claim=claim_index
-    )
+    call = disputes.Commit(task_id, commitment)
+    _commit(session, "disputes", call, segment=segment, verifier=verifier.hex(), claim=claim_index)
 
 
 def list_challenged_segments(session: Session, task_id: bytes, spec: TaskSpec) -> list[int]:
@@ -187,11 +180,7 @@ def commit_profile_challenge(session: Session, key: ProfileKey, claim_index: int
     """Commit to a challenge of a claim of a verifier's profile, unless this account has done so."""
     salt = salt_of(session, key.task, disputes.BEFORE_ANY)
     commitment = profiles.challenge_of(key.task, key.verifier, claim_index, salt, session.account)
-    if _has_committed(session, key.task, commitment):
-        return
-    require_bond(session, key.task)
-    session.call("profiles", profiles.Commit(key.task, commitment))
-    session.log.event("challenge_committed", task=key.task.hex(), verifier=key.verifier.hex(), claim=claim_index)
+    _commit(session, "profiles", profiles.Commit(key.task, commitment), verifier=key.verifier.hex(), claim=claim_index)
 
 
 def reveal_profile_challenge(session: Session, key: ProfileKey, profile: Profile) -> bool:
@@ -212,8 +201,13 @@ def has_challenges(session: Session, task_id: bytes) -> bool:
     return has_opened_dispute(session, task_id) or bool(_own_commitments(session, task_id))
 
 
-def _has_committed(session: Session, task_id: bytes, commitment: bytes) -> bool:
-    return any(entry.commitment == commitment for _, entry in _own_commitments(session, task_id))
+def _commit(session: Session, pallet: str, call: disputes.Commit | profiles.Commit, **fields: Field) -> None:
+    """Send a commitment and log it with the ``fields``, unless the chain has it. Raises as `require_bond`."""
+    if any(entry.commitment == call.commitment for _, entry in _own_commitments(session, call.task)):
+        return
+    require_bond(session, call.task)
+    session.call(pallet, call)
+    session.log.event("challenge_committed", task=call.task.hex(), **fields)
 
 
 def _own_commitments(session: Session, task_id: bytes) -> list[tuple[int, Commitment]]:
