@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from functools import partial
 
 from solvent.ml.workers.audit.commit_reveal import require_bond
-from solvent.ml.workers.audit.replaying import Replayer
+from solvent.ml.workers.audit.replaying import Replayer, find_difference
 from solvent.ml.workers.audit.witnesses import secret_of
 from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.service.agenda import do_first
@@ -99,19 +99,11 @@ class Bettor:
         roots = self._roots(proved, audit)
         witness = proofs.witness_root(audit.verifier, roots)
         salt = self._salt(proved, audit)
-        reveal = jackpot.Reveal(proved.id, audit.verifier, witness, salt, first_difference(roots, jackpot_round.roots))
-        self.session.call("jackpot", reveal)
+        leaf = find_difference(roots, jackpot_round.roots) or 0
+        self.session.call("jackpot", jackpot.Reveal(proved.id, audit.verifier, witness, salt, leaf))
         agrees = witness == jackpot_round.claim
         self.session.log.event("witness_revealed", task=proved.id.hex(), verifier=audit.verifier.hex(), agrees=agrees)
         return True
 
     def _salt(self, proved: ProvedTask, audit: Audit) -> bytes:
         return secret_of(self.session, proved.id, proved.proof.attempt, b"bet" + audit.verifier)
-
-
-def first_difference(own: Sequence[bytes], claimed: Sequence[bytes]) -> int:
-    """Return the first index at which two lists of roots differ; 0 if they do not."""
-    for index, (own_root, claimed_root) in enumerate(zip(own, claimed, strict=True)):
-        if own_root != claimed_root:
-            return index
-    return 0

@@ -42,6 +42,12 @@ def honest_runner(task_inputs: TaskInputs, segment: int) -> StepRunner:
     return task_inputs.runner(segment)
 
 
+def find_difference(own: Sequence[bytes], claimed: Sequence[bytes]) -> int | None:
+    """Return the first index at which two lists of roots differ, if there is one."""
+    pairs = enumerate(zip(own, claimed, strict=True))
+    return next((index for index, (own_root, claimed_root) in pairs if own_root != claimed_root), None)
+
+
 class Replayer:
     """Replays segments, each once. Mutable: it keeps task inputs and runners, which can be rebuilt."""
 

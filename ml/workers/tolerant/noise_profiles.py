@@ -10,7 +10,7 @@ from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.tolerant.measuring import Measurement
 from solvent.ml.training.replay import replay
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.audit.replaying import Replayer
+from solvent.ml.workers.audit.replaying import Replayer, find_difference
 from solvent.ml.workers.tolerant.reports import Noted, Reporter
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.pallets import profiles
@@ -66,11 +66,8 @@ class Profiler:
         own_roots = (start, replayed, first, *others, figures_root(measurement.figures, len(others)))
         claimed_roots = (finding.start, finding.replayed, *finding.noisy, finding.figures)
         # Without an init program, the start state is no claim of the verifier's.
-        pairs = list(zip(own_roots, claimed_roots, strict=True))[first_segment(spec) :]
-        for claim_index, (own, claimed) in enumerate(pairs):
-            if own != claimed:
-                return claim_index
-        return None
+        first_claim = first_segment(spec)
+        return find_difference(own_roots[first_claim:], claimed_roots[first_claim:])
 
     def _start(self, task_id: bytes, spec: TaskSpec) -> Tensors:
         """Return the state that training starts from."""

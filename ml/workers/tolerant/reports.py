@@ -15,7 +15,7 @@ from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.executor import Executor
 from solvent.ml.tolerant.measuring import Measurement, Meter
 from solvent.ml.training.replay import State, StepRunner, replay
-from solvent.ml.workers.audit.replaying import Replayer
+from solvent.ml.workers.audit.replaying import Replayer, find_difference
 from solvent.ml.workers.audit.result_cache import proof_note
 from solvent.ml.workers.audit.side_by_side import Replay, SideBySide
 from solvent.ml.workers.inputs.task_inputs import NO_INPUTS
@@ -68,12 +68,8 @@ class Reporter:
         """Return the first claim of a report that differs from this worker's own finding. Raises `StateMissing`."""
         measurement = self.measure(proved, audit, segment)
         replays = [self._root_of(proved.id, proved.spec, roots) for roots in measurement.tensors[2:]]
-        claimed = (report.replayed, *report.noisy)
-        for claim_index, (own_root, claimed_root) in enumerate(zip(replays, claimed, strict=True)):
-            if own_root != claimed_root:
-                return claim_index
-        is_right = report.figures == figures_root(measurement.figures, len(report.noisy))
-        return None if is_right else len(claimed)
+        figures = figures_root(measurement.figures, len(report.noisy))
+        return find_difference((*replays, figures), (report.replayed, *report.noisy, report.figures))
 
     def _root_of(self, task_id: bytes, spec: TaskSpec, tensors: Sequence[bytes]) -> bytes:
         return state_root_of(self.meter(task_id, spec).exact.checked, tensors)
