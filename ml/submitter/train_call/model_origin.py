@@ -126,17 +126,12 @@ def remember_result(
     if note is not None:
         write_note(task_id, replace(note, model=digest_weight_roots(model, known)))
     if optimizer:
-        remember_optimizer_state(task_id, optimizer)
+        write_atomically(tasks_folder() / task_id.hex() / OPTIMIZER_FILE, optimizer.encode())
 
 
 def was_loaded_by_this_process(task_id: bytes) -> bool:
     """Return whether this process has called `remember_result` for a task."""
     return task_id in _EVER_LOADED
-
-
-def remember_optimizer_state(task_id: bytes, digest: str) -> None:
-    """Store the digest of the optimizer state that was loaded from a task."""
-    write_atomically(tasks_folder() / task_id.hex() / OPTIMIZER_FILE, digest.encode())
 
 
 @dataclass(frozen=True)

@@ -24,7 +24,7 @@ from solvent.ml.submitter.accounting.task_names import read_note, write_note
 from solvent.ml.submitter.errors import InvalidRequest, NothingTrained, TrainingDiffers
 from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.ml.submitter.train_call.model_origin import remember_optimizer_state
+from solvent.ml.submitter.train_call.model_origin import remember_result
 from solvent.ml.submitter.train_call.optimizer_state import (
     digest_optimizer_roots,
     digest_optimizer_state,
@@ -138,8 +138,8 @@ def test_a_state_with_the_digests_that_0_4_0_stored_is_continued(notebook: Noteb
     optimizer = optim.Adam(model.parameters(), lr=0.05)
     solvent.train(model, LOSS, optimizer, (X, Y), steps=2, advance=True, **notebook.terms)
     (first,) = notebook.tasks
+    remember_result(first, model, digest_optimizer_state(read_optimizer_state(model, optimizer)))
     write_note(first, replace(read_note(first), model=digest_weights(model)))
-    remember_optimizer_state(first, digest_optimizer_state(read_optimizer_state(model, optimizer)))
 
     solvent.train(model, LOSS, optimizer, (X, Y), steps=2, advance=True, **notebook.terms)
 
