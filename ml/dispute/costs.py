@@ -49,6 +49,8 @@ ROW_SECONDS = 1e-6
 SAMPLE_SECONDS = 0.2e-6
 """For each sample of the dataset, when an epoch begins."""
 LEAF_SECONDS = 2e-6
+SETUP_SECONDS = 200e-6
+"""For each node, when an executor builds its instructions and places its buffers."""
 
 # Seconds of work that does not.
 HASH_SECONDS = 0.8e-9
@@ -140,12 +142,15 @@ def compute_overrun(workload: Workload, speed: float, overhead_speed: float = ma
     steps = (_measure_step(workload, number, speed) for number in (1, workload.steps))
     step = max(work.compute_overrun(overhead_speed) for work in steps)
     openings = _measure_openings(workload).compute_overrun(overhead_speed)
+    nodes = len(program.program.nodes)
+    setup = _Work(SETUP_SECONDS * nodes).compute_overrun(overhead_speed)
 
     causes = {
         f"one element takes {operations:,} operations, so split that sum": trace.compute_overrun(overhead_speed),
         f"a segment has {workload.steps:,} steps, so use more checkpoints or a lower minimum speed": replays,
         f"a step has {program.value_bytes:,} bytes of values, so use a smaller batch or a lower minimum speed": step,
         "its tensors or samples take long to open, so use smaller ones": openings,
+        f"a step has {nodes:,} nodes, so use fewer layers or shorter sequences": setup,
     }
     return Overrun(sum(causes.values()), max(causes, key=causes.__getitem__))
 
