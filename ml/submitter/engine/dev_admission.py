@@ -6,6 +6,7 @@ for, and so means to start. Nodes without their own workers are not affected.
 
 from __future__ import annotations
 
+from functools import cache, partial
 from heapq import nlargest
 from typing import TYPE_CHECKING
 
@@ -21,7 +22,10 @@ from solvent.ml.submitter.tasks.private_tasks import Allowlist, explain_allowlis
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import LIVE
+from solvent.runtime.vm.check import DEEP
+from solvent.runtime.vm.schedule import find_schedule
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.engine.quote import Quote
@@ -109,6 +113,7 @@ def _wait_for_room(client: Client, solver: OwnWorker, footprint: tasks.Footprint
     """Wait until a task fits beside the solver's others. It would decline it otherwise, and never be drawn again."""
     limits: workers.Limits | None = client.read(workers.LIMITS, (solver.account, solver.role))
     watch = WorkerWatch(client)
+    read_footprint = cache(partial(_read_footprint, client))
 
     def has_room() -> bool:
         record: workers.Worker = client.read(workers.WORKERS, (solver.account, solver.role))
@@ -120,7 +125,7 @@ def _wait_for_room(client: Client, solver: OwnWorker, footprint: tasks.Footprint
             if task.status in LIVE and (task.solver == solver.account or task.pooled >= pooled_since)
         ]
         watch.check(record.jobs)
-        footprints = filter(None, (client.read(FOOTPRINTS, task_id) for task_id in task_ids))
+        footprints = filter(None, map(read_footprint, task_ids))
         others = [other.of(solver.role) for other in footprints]
         own = footprint.of(solver.role)
         memory = own.memory + sum(nlargest(record.capacity - 1, (other.memory for other in others)))
@@ -130,3 +135,16 @@ def _wait_for_room(client: Client, solver: OwnWorker, footprint: tasks.Footprint
     if not has_room():
         log("The next task waits for an earlier one to settle: this machine lacks the memory or disk for both.")
         wait_until(client, has_room)
+
+
+def _read_footprint(client: Client, task_id: bytes) -> tasks.Footprint | None:
+    """Return what a worker reserves for a task. If a deep program recomputes, the chain has only a lower bound."""
+    stored: tasks.Footprint | None = client.read(FOOTPRINTS, task_id)
+    may_be_deep = (client.read(tasks.NEEDS, task_id) or 0) >= DEEP.since
+    if not may_be_deep or not (client.read(tasks.OPTIONS, task_id) or tasks.NO_OPTIONS).recompute:
+        return stored
+    spec: tasks.TaskSpec = client.read(tasks.TASKS, task_id).spec
+    programs = [check_bytes(client.read(tasks.PROGRAMS, root)) for root in (spec.program, spec.init_program) if root]
+    if not all(map(find_schedule, programs)):  # no worker takes it
+        return None
+    return tasks.compute_footprint(spec, programs, client.read(tasks.STARTS, task_id) or (), recompute=True)
