@@ -16,7 +16,7 @@ from solvent.cli.task.local import capture_options, describe_seconds
 from solvent.cli.task.options import JSON, ExistingPath
 from solvent.cli.task.report import say_compiled
 from solvent.ml import training
-from solvent.ml.submitter.pricing.block_space import build_placeholder, describe_refusals, load_of
+from solvent.ml.submitter.pricing.block_space import build_placeholder, describe_refusals, get_preset_block, load_of
 from solvent.ml.submitter.tasks.private_tasks import keeps_samples_local
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.agreement import describe_training
@@ -24,7 +24,7 @@ from solvent.ml.training.local_tensors import move_local_tensors_out
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Options
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.parameters import DEV
+from solvent.runtime.releases.versions import newest_version
 from solvent.runtime.vm.schedule import prefers_recomputation
 
 
@@ -48,8 +48,9 @@ def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) ->
         description = [*describe_training(bundle), bundle.unpadding_note]
         submission = build_placeholder(b"", bundle.record.train, bundle.record.init)
     recompute = prefers_recomputation(check_bytes(submission.program))
-    load = load_of(submission, outline.distinct_nodes, Options(recompute=recompute))
-    too_large = describe_refusals(load)
+    version = max(newest_version(), outline.rules)
+    load = load_of(submission, outline.distinct_nodes, Options(recompute=recompute), version)
+    too_large = describe_refusals(load, version)
     if as_json:
         print_json({**asdict(outline), "too_large": too_large})
         return
@@ -70,7 +71,8 @@ def compile_file(file: Path, out: Path | None, as_json: bool, **options: Any) ->
         say(f"In the data, {outline.data_note}.")
     say_compiled(description, outline.weights)
     if too_large:
-        say(f"It is too large for some networks ({too_large}): {load.advise(DEV.block)}.")
+        advice = load.advise(get_preset_block("dev", version), version)
+        say(f"It is too large for some networks ({too_large}): {advice}.")
     if secret_file and keeps_samples_local(bundle):
         say(f"The layers that stay local are in {secret_file}. Keep it secret, and back it up: the result needs it.")
     if out:

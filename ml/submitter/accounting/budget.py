@@ -262,9 +262,10 @@ def measure_submission(
     placeholder = tasks.Submit(bytes(SPEC_BYTES), train, init, (bytes(32),) * start_tensors)
     length = len(encode(placeholder)) + len(options.base_url)
     distinct_nodes = sum(check_bytes(program).distinct_nodes for program in (train, init) if program)
-    weight = tasks.weigh_submission(placeholder, distinct_nodes)
-    if client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE:  # nearly every task then has requirements
-        weight += tasks.weigh_options(placeholder, options)
+    version = client.read(system.RUNTIME_VERSION)
+    weight = as_of(version, tasks.weigh_submission)(placeholder, distinct_nodes)
+    if version >= tasks.OPTIONS_SINCE:  # nearly every task then has requirements
+        weight += as_of(version, tasks.weigh_options)(placeholder, options)
 
     allowlist = resolve_allowlist(client, request.readers)
     if allowlist:

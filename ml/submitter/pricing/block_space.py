@@ -1,25 +1,31 @@
-"""Whether a task's submission fits in a block."""
+"""Whether a chain takes programs of a task's size, and whether its submission fits in a block."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from solvent.client import Client
-from solvent.ml.submitter.errors import TaskTooLarge
-from solvent.runtime.codec import encode
+from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
+from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Options
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.parameters import PARTS, PRESETS, TESTNET, BlockParameters
+from solvent.runtime.releases.versions import as_of
+from solvent.runtime.vm.check import DEEP, MAX_INPUTS, CheckedProgram
+from solvent.runtime.vm.program import MAX_NODES, MAX_PROGRAM_BYTES
 from solvent.runtime.weights import compute_extrinsic_weight
 
 ENVELOPE_BYTES = 256
 """The most bytes that a signed extrinsic adds to its call."""
 ADVICE = "use fewer layers, or shorter sequences for recurrent layers"
 """The remedy for a task that is too large."""
+ADVISED_SHARE = 0.9
+"""The share of a limit that an advised number of layers fills. The rest is for the embedding, the head and the loss."""
 _DEVELOPMENT_ADVICE = (
-    "replace the development chain by one with larger blocks: `solvent dev --workers --chain dev-large`, or "
-    '`solvent.dev(chain="dev-large")`'
+    f"until its upgrade to runtime version {DEEP.since}, replace the development chain by one with larger blocks: "
+    '`solvent dev --workers --chain dev-large`, or `solvent.dev(chain="dev-large")`'
 )
 
 
@@ -28,22 +34,35 @@ class Load(NamedTuple):
 
     weight: int
     length: int
+    distinct_weight: int = 0
+    """The part of the weight that is for distinct nodes. Equal layers share them, so fewer layers have as many."""
 
     def excess(self, block: BlockParameters) -> str:
         """Describe which block limit is exceeded, with both values; empty if the submission fits."""
-        weight_limit = block.weight_limit * block.normal_share // PARTS
-        length_limit = block.length_limit * block.normal_share // PARTS
+        weight_limit, length_limit = _get_limits(block)
         if self.weight > weight_limit:
             return f"checking its programs takes {self.weight / 1e6:,.0f} ms, and a block has {weight_limit // 10**6:,}"
         if self.length > length_limit:
             return f"it has {self.length:,} bytes, and a block takes {length_limit:,}"
         return ""
 
-    def advise(self, block: BlockParameters) -> str:
-        """Say what to do about a submission that exceeds a block."""
-        if block.instant_finality and not self.excess(TESTNET.block):
+    def advise(self, block: BlockParameters, version: int = system.RULES_VERSION) -> str:
+        """Say what to do about a submission that exceeds a block of a chain with this runtime version."""
+        if version < DEEP.since and block.instant_finality and not self.excess(TESTNET.block):
             return _DEVELOPMENT_ADVICE
-        return ADVICE
+        weight_limit, length_limit = _get_limits(block)
+        by_weight = (ADVISED_SHARE * weight_limit - self.distinct_weight) / (self.weight - self.distinct_weight)
+        return _advise_layers(min(by_weight, ADVISED_SHARE * length_limit / self.length))
+
+
+def _get_limits(block: BlockParameters) -> tuple[int, int]:
+    """Return the weight and the bytes that a block has for a submission."""
+    return block.weight_limit * block.normal_share // PARTS, block.length_limit * block.normal_share // PARTS
+
+
+def _advise_layers(fitting_share: float) -> str:
+    percent = int(100 * fitting_share)
+    return f"{ADVICE} (if the model consists of equal layers, about {percent}% of them fit)" if percent > 0 else ADVICE
 
 
 def build_placeholder(spec: bytes, train: bytes, init: bytes) -> tasks.Submit:
@@ -52,20 +71,30 @@ def build_placeholder(spec: bytes, train: bytes, init: bytes) -> tasks.Submit:
     return tasks.Submit(spec, train, init, (bytes(32),) * start_tensors)
 
 
-def load_of(submission: tasks.Submit, distinct: int, options: Options = NO_OPTIONS) -> Load:
-    """Return the load of a submission, given the number of distinct nodes in its programs."""
+def load_of(
+    submission: tasks.Submit, distinct: int, options: Options = NO_OPTIONS, version: int = system.RULES_VERSION
+) -> Load:
+    """Return the load of a submission in a runtime version, given the number of distinct nodes in its programs."""
     length = len(encode(submission)) + ENVELOPE_BYTES
-    call_weight = tasks.weigh_submission(submission, distinct)
-    if options != NO_OPTIONS:
-        call_weight += tasks.weigh_options(submission, options)
-    return Load(compute_extrinsic_weight(length, call_weight), length)
+    weigh_submission = as_of(version, tasks.weigh_submission)
+    call_weight = weigh_submission(submission, distinct)
+    distinct_weight = call_weight - weigh_submission(submission, 0)
+    if options != NO_OPTIONS and version >= tasks.OPTIONS_SINCE:
+        call_weight += as_of(version, tasks.weigh_options)(submission, options)
+    return Load(as_of(version, compute_extrinsic_weight)(length, call_weight), length, distinct_weight)
 
 
-def describe_refusals(load: Load) -> str:
+def get_preset_block(name: str, version: int) -> BlockParameters:
+    """Return the block limits of a preset's chain. An upgrade has given ``dev`` the weight of the others."""
+    block = PRESETS[name].block
+    return block if version < DEEP.since else replace(block, weight_limit=TESTNET.block.weight_limit)
+
+
+def describe_refusals(load: Load, version: int = system.RULES_VERSION) -> str:
     """Describe which presets have blocks too small for a submission, and why; empty if none has."""
     presets_by_reason: dict[str, list[str]] = {}
-    for name, preset in PRESETS.items():
-        reason = load.excess(preset.block)
+    for name in PRESETS:
+        reason = load.excess(get_preset_block(name, version))
         if reason:
             presets_by_reason.setdefault(reason, []).append(name)
     return "; ".join(f"{', '.join(names)}: {reason}" for reason, names in presets_by_reason.items())
@@ -73,11 +102,44 @@ def describe_refusals(load: Load) -> str:
 
 def require_block_space(client: Client, submission: tasks.Submit, options: Options = NO_OPTIONS) -> None:
     """Raise `TaskTooLarge` if a submission fits in no block."""
-    if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
+    version = client.read(system.RUNTIME_VERSION)
+    if version == system.FIRST_RULES:
         return  # that runtime weighs a submission differently, and refuses it itself
     network = client.read(system.PARAMETERS)
     distinct_nodes = tasks.count_distinct(submission, network.market)
-    load = load_of(submission, distinct_nodes, options)
+    load = load_of(submission, distinct_nodes, options, version)
     excess = load.excess(network.block)
     if excess:
-        raise TaskTooLarge(f"this network cannot take the task: {excess}; {load.advise(network.block)}")
+        raise TaskTooLarge(f"this network cannot take the task: {excess}; {load.advise(network.block, version)}")
+
+
+def validate_depth(programs: Iterable[bytes], mode: str, version: int) -> None:
+    """Raise if a program is deep, unless the task is exact and the chain's runtime ``version`` takes it.
+
+    :raises InvalidRequest: in tolerant mode.
+    :raises TaskTooLarge: for the version.
+    """
+    for program in map(check_bytes, filter(None, programs)):
+        if not program.is_deep:
+            continue
+        amount, limit, unit = _find_worst_excess(program)
+        size = f"the task's program has {amount:,} {unit}"
+        advice = _advise_layers(ADVISED_SHARE * limit / amount)
+        if version < DEEP.since:
+            needed = f"runtime version {DEEP.since}" + ("" if mode == tasks.EXACT else " and exact mode")
+            raise TaskTooLarge(
+                f"{size}, which needs {needed}; this network runs {version} and allows {limit:,}. Wait for its "
+                f"upgrade, or {advice}"
+            )
+        if mode != tasks.EXACT:
+            raise InvalidRequest(f"{size}, and tolerant mode allows {limit:,}: use exact mode")
+
+
+def _find_worst_excess(program: CheckedProgram) -> tuple[int, int, str]:
+    """Return the amount, the limit and the unit by which a program is deepest."""
+    sizes = (
+        (len(program.program.nodes), MAX_NODES, "nodes"),
+        (len(program.program.inputs), MAX_INPUTS, "inputs"),
+        (program.encoded_bytes, MAX_PROGRAM_BYTES, "bytes"),
+    )
+    return max(sizes, key=lambda size: size[0] / size[1])

@@ -9,6 +9,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.matching.market import reserves_for
+from solvent.ml.submitter.pricing.block_space import validate_depth
 from solvent.ml.submitter.pricing.proxy_fees import find_limit_for_proxies
 from solvent.ml.submitter.tasks.results import MODEL
 from solvent.ml.training.precision.int8_programs import uses_int8
@@ -51,6 +52,7 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_
 
 def _validate_runtime_version(bundle: Bundle, spec: TaskSpec, version: int) -> None:
     """Raise `InvalidRequest`, with a remedy, if a task uses a feature that is newer than the network's runtime."""
+    validate_depth((bundle.record.train, bundle.record.init), spec.mode, version)
     uploaded = [] if spec.base else [name.removeprefix(MODEL) for name in bundle.start_layout]
     if uploaded and version < UPLOADED_START.since:
         names = f"{uploaded[0]} and others" if len(uploaded) > 1 else uploaded[0]

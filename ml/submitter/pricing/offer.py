@@ -14,7 +14,7 @@ from solvent.ml.submitter.matching.market import Needs, find_int8_saving, find_n
 from solvent.ml.submitter.matching.verifier_pools import Pools
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, take_worker_snapshot
 from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest_audit, list_alternatives, split_audit
-from solvent.ml.submitter.pricing.block_space import build_placeholder, require_block_space
+from solvent.ml.submitter.pricing.block_space import build_placeholder, require_block_space, validate_depth
 from solvent.ml.submitter.pricing.cached_reads import with_cached_reads
 from solvent.ml.submitter.pricing.costs import price, price_covering_fees
 from solvent.ml.submitter.pricing.shorter_segments import shorten_segments
@@ -64,6 +64,7 @@ def make_offer(
     client = with_cached_reads(client)
     bundle = widen_if_needed(client, compiled, request)
     bundle = choose_start(client, bundle, request.start)
+    validate_depth((bundle.record.train, bundle.record.init), request.mode, client.read(system.RUNTIME_VERSION))
     spec = spec_of(client, bundle, request)
     spec = mark_if_outdated(client, compiled.with_halves(bundle.halves), spec)  # this has its init program's format
     submission = build_placeholder(encode(spec), bundle.record.train, bundle.record.init)

@@ -2,25 +2,32 @@
 
 from __future__ import annotations
 
+import re
+from typing import Any
+
 import pytest
 
-from solvent.ml.submitter.errors import TaskTooLarge
+from solvent.bench.market.harness.ledger import LedgerConnection
+from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
 from solvent.ml.submitter.pricing.block_space import (
     Load,
     build_placeholder,
     describe_refusals,
+    get_preset_block,
     load_of,
     require_block_space,
+    validate_depth,
 )
 from solvent.node.networks import CHAINS
 from solvent.runtime.codec import encode
 from solvent.runtime.genesis import build_parameters
-from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets import system, tasks
 from solvent.runtime.parameters import DEV, PRESETS
-from solvent.runtime.vm.check import check_program
+from solvent.runtime.releases import DIGESTS
+from solvent.runtime.releases.versions import draft_version, import_runtime
+from solvent.runtime.vm.check import MAX_INPUTS, check_program
 from solvent.runtime.vm.program import Input, Named, Node, Program
 from tests.runtime.market.market import SPEC
-from tests.scenarios.market import DirectChain
 
 LAYERS, NODES, TENSORS = 48, 116, 12
 """As GPT-2's: nodes of a layer, backward pass and update included, and its trained tensors."""
@@ -51,20 +58,63 @@ def test_a_model_of_forty_eight_layers_fits_a_block_of_every_network() -> None:
     bare = tasks.Submit(encode(SPEC), program, init, ())
     distinct = check_program(deep_program(LAYERS)).distinct_nodes + 600
     assert describe_refusals(load_of(bare, distinct)) == ""
-    refused = describe_refusals(load_of(bare, tasks.most_distinct(bare)))
+    uncounted = tasks.most_distinct(bare)
+    assert describe_refusals(load_of(bare, uncounted)).startswith("dev, testnet, canary, mainnet: checking")
+    refused = describe_refusals(load_of(bare, uncounted, version=6), 6)
     assert "ms, and a block has 375; testnet, canary, mainnet: checking its programs takes" in refused
 
 
-def test_a_task_that_only_the_development_chain_refuses_is_sent_to_the_larger_one() -> None:
+def start_chain(version: int, parameters: dict[str, Any] | None = None) -> Any:
+    chain = LedgerConnection({}, parameters or {}, version)
+    chain.skip(2)
+    return chain
+
+
+@pytest.mark.extended
+def test_only_a_development_chain_of_version_6_sends_a_task_to_the_larger_one() -> None:
     submission = build_placeholder(encode(SPEC), encode(deep_program(100)), encode(deep_program(1)))
     recompute = tasks.Options(recompute=True)
     with pytest.raises(TaskTooLarge, match=r"a block has 375; .* `solvent dev --workers --chain dev-large`"):
-        require_block_space(DirectChain(), submission, recompute)
-    require_block_space(DirectChain(CHAINS["dev-large"]()["parameters"]), submission, recompute)
+        require_block_space(start_chain(6), submission, recompute)
+    require_block_space(start_chain(6, CHAINS["dev-large"]()["parameters"]), submission, recompute)
+    upgraded = start_chain(draft_version())
+    require_block_space(upgraded, submission, recompute)
+    assert upgraded.read(system.PARAMETERS).block.weight_limit == get_preset_block("dev", 7).weight_limit
+    assert "dev-large" not in Load(weight=400 * 10**6, length=1).advise(DEV.block, 7)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("version", sorted(DIGESTS.keys() - {1}))
+def test_a_sealed_chain_is_asked_by_its_own_weights(version: int) -> None:
+    submission = build_placeholder(encode(SPEC), encode(deep_program(10)), b"")
+    sealed = load_of(submission, 40, tasks.Options(recompute=True), version)
+    assert sealed.weight >= import_runtime(version, "weights").CALLS["tasks.submit.byte"] * len(submission.program)
+    assert load_of(submission, 40).weight < load_of(submission, 40, version=version).weight
 
 
 def test_a_task_that_no_chain_takes_is_not_sent_to_another() -> None:
-    assert "use fewer layers" in Load(weight=10**9, length=1).advise(DEV.block)
+    assert "use fewer layers" in Load(weight=10**9, length=1).advise(DEV.block, 6)
+
+
+@pytest.mark.extended
+def test_the_advised_share_of_layers_fits_although_their_distinct_nodes_stay() -> None:
+    def weigh(layers: int) -> Load:
+        return load_of(build_placeholder(b"", encode(deep_program(layers)), b""), distinct=1800)
+
+    percent = int(re.search(r"about (\d+)% of them fit", weigh(50).advise(DEV.block))[1])
+    assert weigh(50).excess(DEV.block)
+    assert not weigh(50 * percent // 100).excess(DEV.block)
+
+
+def test_a_deep_program_needs_version_7_and_exact_mode() -> None:
+    inputs = tuple(Input("state", f"{number:04}", "f32", ()) for number in range(MAX_INPUTS + 1))
+    deep = encode(Program(1, inputs, (), (Named("w", 0),), ()))
+    validate_depth((deep, b""), tasks.EXACT, 7)
+    validate_depth((encode(deep_program(1)), b""), tasks.TOLERANT, 6)
+    with pytest.raises(TaskTooLarge, match=r"4,097 inputs, which needs runtime version 7; .* runs 6 and allows 4,096"):
+        validate_depth((encode(deep_program(1)), deep), tasks.EXACT, 6)
+    with pytest.raises(InvalidRequest, match="4,097 inputs, and tolerant mode allows 4,096: use exact mode"):
+        validate_depth((deep, b""), tasks.TOLERANT, 7)
 
 
 def test_the_larger_development_chain_has_the_largest_blocks_of_any_preset() -> None:
