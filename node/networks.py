@@ -144,9 +144,9 @@ def _known(names: Sequence[str]) -> list[Validator]:
 
 
 def _large_development_genesis() -> dict[str, Any]:
-    """Return the genesis of a development chain whose blocks take every task that a network's do.
+    """Return the genesis of a development chain whose blocks have a network's weight limit from the start.
 
-    Those of ``dev`` have half the weight. Raising that would change its genesis hash, which users' commands name.
+    Those of ``dev`` have half of it before runtime version 7. Users have stored this chain, so it stays.
     """
     parameters = {"block": {"weight_limit": TESTNET.block.weight_limit}}
     return {**development_genesis(), "id": "dev-large", "parameters": parameters}

@@ -34,7 +34,7 @@ def command(chain: str, raw: bool) -> None:
     dev has one author and instant blocks. local-latest has four validators with publicly known keys, epochs of 30 slots
     and short deadlines. canary and mainnet are templates for tokens of real value: add authorities and balances, check
     the file with build-spec --chain FILE, and distribute it. All of these run the newest runtime. local and testnet
-    start on runtime version 1, and local-N on version N. dev-large is dev with the block limits of the others.
+    start on runtime version 1, and local-N on version N. dev-large is dev with another genesis hash.
     """
     genesis = load_chain(chain, template=True)
     if "raw" not in genesis:

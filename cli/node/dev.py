@@ -97,8 +97,8 @@ SECTIONS = {
 @click.option(
     "--chain",
     default="dev",
-    help="Run dev-large, whose blocks take models with more layers, or a genesis file of the dev preset, as solvent "
-    "build-spec prints it. Default: dev.",
+    help="Run a genesis file of the dev preset, as solvent build-spec prints it, or a named development chain. "
+    "Default: dev.",
 )
 @serving_options
 @click.option("--workers", is_flag=True, help="Also run a solver, a verifier and a whistleblower.")
