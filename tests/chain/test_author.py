@@ -18,7 +18,7 @@ from solvent.runtime.codec import U63, Record, encode
 from solvent.runtime.errors import DispatchError, InvalidExtrinsic
 from solvent.runtime.pallet import Context, Pallet
 from solvent.runtime.pallets import balances, system, tasks
-from solvent.runtime.parameters import DEV, TOKEN
+from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases import DIGESTS
 from solvent.runtime.releases.versions import newest_version
 from solvent.runtime.state import Map, State
@@ -29,7 +29,8 @@ from tests.support.chain import build_call
 PALLET = Pallet("sizes")
 LOAD = PALLET.value("load", U63, 0)
 TAKEN: Map[int, bool] = PALLET.map("taken", U63, bool)
-PERCENT = DEV.block.weight_limit // 100
+PERCENT = 5_000_001
+"""A hundredth of the weight limit, which is not the default, so that no migration changes it."""
 LENGTH_LIMIT = 40_000
 SENDERS = [f"//Sender{number}" for number in range(60)]
 
@@ -95,7 +96,11 @@ def offer(ctx: Context, origin: bytes, args: Offer) -> None:
 
 
 def open_chain(version: int) -> LedgerConnection:
-    chain = LedgerConnection(dict.fromkeys(SENDERS, 1000 * TOKEN), {"block": {"length_limit": LENGTH_LIMIT}}, version)
+    chain = LedgerConnection(
+        dict.fromkeys(SENDERS, 1000 * TOKEN),
+        {"block": {"length_limit": LENGTH_LIMIT, "weight_limit": 100 * PERCENT}},
+        version,
+    )
     chain.seal()
     return chain
 
