@@ -90,6 +90,11 @@ class Summary(Record):
     largest_value: U63
     """The bytes of its largest value."""
 
+    @property
+    def is_deep(self) -> bool:
+        """The program's `CheckedProgram.is_deep`."""
+        return self.nodes > MAX_NODES or self.inputs > MAX_INPUTS or self.encoded_bytes > MAX_PROGRAM_BYTES
+
 
 @dataclass(frozen=True)
 class CheckedProgram:
@@ -121,6 +126,11 @@ class CheckedProgram:
     def inputs(self) -> tuple[Input, ...]:
         """What a step reads."""
         return self.program.inputs
+
+    @property
+    def metrics(self) -> tuple[Named, ...]:
+        """The values that a step reports."""
+        return self.program.metrics
 
     @property
     def nodes(self) -> tuple[Node, ...]:

@@ -63,6 +63,10 @@ class ProgramView(Protocol):
         """The next state's tensors, sorted by name."""
 
     @property
+    def metrics(self) -> Sequence[Named]:
+        """The values that a step reports."""
+
+    @property
     def start_state(self) -> Sequence[StateEntry]:
         """The start state's tensors, sorted by name."""
 
@@ -141,6 +145,7 @@ class IndexedProgram:
         self._encoded_types = rest
         self._types: dict[int, TensorType] = {}
         self._named = _read_records(data, state_offsets, Named)
+        self._encoded_metrics = data[state_offsets.read(summary.tensors) :]
 
         self.inputs = _read_records(data, input_offsets, Input)
         self.nodes = _read_records(data, node_offsets, Node)
@@ -148,6 +153,11 @@ class IndexedProgram:
         self.state: Sequence[StateEntry] = _Table(summary.tensors, self._read_tensor)
         self.start_state: Sequence[StateEntry] = _Table(summary.start_tensors, self._read_start_tensor)
         self.start_index: Sequence[int] = start_index
+
+    @property
+    def metrics(self) -> tuple[Named, ...]:
+        """The values that a step reports. No call reads them, so they have no table, and are decoded together."""
+        return decode(bytes(self._encoded_metrics), tuple[Named, ...])
 
     def producer(self, value: int) -> tuple[int, int]:
         """Return (node index, output index) of a value; inputs have node -1 and count as its outputs."""
