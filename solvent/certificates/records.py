@@ -20,7 +20,6 @@ from solvent.certificates.evidence import (
 )
 from solvent.certificates.finality import Chain, verify_chain
 from solvent.runtime.block import Header, header_hash
-from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.proofs.pools import count_replaced, find_milestone
 from solvent.runtime.pallets.proofs.settlements import (
@@ -34,8 +33,7 @@ from solvent.runtime.pallets.proofs.storage import PASSED
 from solvent.runtime.pallets.tasks.spec import first_segment, segment_count
 from solvent.runtime.state import Map, State
 from solvent.runtime.trees import hash_tagged
-from solvent.runtime.vm.check import MAX_INPUTS, bound_distinct, decode_program
-from solvent.runtime.vm.program import MAX_NODES, MAX_PROGRAM_BYTES, Input
+from solvent.runtime.vm.check import encodes_deep_program
 
 TASK_MAPS: tuple[Map[bytes, Any], ...] = (
     tasks.TASKS,
@@ -171,7 +169,7 @@ def verify_evidence(evidence: Evidence) -> Certified:
 
 
 def _mark_deep(lineage: Mapping[bytes, SettledTask], programs: Mapping[bytes, bytes]) -> dict[bytes, SettledTask]:
-    deep = {root for root, data in programs.items() if _is_deep(data)}
+    deep = {root for root, data in programs.items() if encodes_deep_program(data)}
     marked = dict(lineage)
     for name, task in lineage.items():
         roots = set(list_programs(task.spec))
@@ -179,19 +177,6 @@ def _mark_deep(lineage: Mapping[bytes, SettledTask], programs: Mapping[bytes, by
         if is_deep or roots <= programs.keys():
             marked[name] = replace(task, is_deep=is_deep)
     return marked
-
-
-def _is_deep(data: bytes) -> bool:
-    """Return `CheckedProgram.is_deep` without a check, and mostly without decoding."""
-    if len(data) > MAX_PROGRAM_BYTES:
-        return True
-    if bound_distinct(data) <= MAX_NODES and data.count(Input.__name__.encode()) <= MAX_INPUTS:
-        return False
-    try:
-        program = decode_program(data)
-    except ProgramError:  # its check names the task and the fault
-        return False
-    return len(program.nodes) > MAX_NODES or len(program.inputs) > MAX_INPUTS
 
 
 def hash_program(data: bytes) -> bytes:

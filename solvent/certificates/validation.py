@@ -27,6 +27,7 @@ from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT, field_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import validate_options
 from solvent.runtime.vm.check import (
+    DEEP,
     PROGRAM_VERSION,
     CheckedProgram,
     TooManyDistinct,
@@ -55,8 +56,8 @@ CEILINGS = {
 """The limits of a spec that a genesis sets, each with the most that a settled task can have on any chain."""
 SCALAR_BYTES = 4
 DEEP_DISTINCT = MAX_NODES // 2
-"""The distinct nodes that a budget allows a longer program than `MAX_NODES` or `MAX_PROGRAM_BYTES`. So the longest
-takes less than the whole budget, and a block of a preset chain still admits fewer."""
+"""The most distinct nodes that are checked in a program beyond `MAX_NODES` or `MAX_PROGRAM_BYTES`. So none takes
+longer than the costliest within those. A block of a preset chain admits fewer."""
 
 
 class TooCostly(NotChecked):
@@ -74,15 +75,12 @@ class ProgramBudget:
 
     def check(self, data: bytes) -> CheckedProgram | None:
         """Check a program; return None if that could take longer than the time left."""
-        nodes = bound_distinct(data)
-        is_long = nodes > MAX_NODES or len(data) > MAX_PROGRAM_BYTES
-        most_distinct = min(nodes, DEEP_DISTINCT) if is_long else nodes
-        most = tasks.check_weight(len(data), most_distinct)
+        most = tasks.check_weight(len(data), _limit_distinct(data))
         if most > self._nanoseconds and len(data) <= MAX_EXACT_PROGRAM_BYTES:  # a longer one fails at once
             return None
         self._nanoseconds -= most  # a check that fails has taken time too
         try:
-            checked = check_untrusted(data, most_distinct)
+            checked = check_untrusted(data)
         except TooCostly:
             return None
         self._nanoseconds += most - tasks.check_weight(len(data), checked.distinct_nodes)
@@ -193,6 +191,7 @@ def _validate_spec(task: SettledTask, market: MarketParameters) -> None:
     size = len(codec.encode(spec))
     require(size <= MAXIMUM_SPEC_BYTES, f"a spec of {size:,} bytes: at most {MAXIMUM_SPEC_BYTES:,}")
     tasks.validate_bounds(spec, market)
+    require(spec.mode == tasks.EXACT or not task.is_deep, f"{DEEP.name} needs exact mode")
     validate_options(spec, tasks.Options(base_url=task.base_url))
     # No worker can have held larger arrays. NumPy refuses such a shape even for a table without columns.
     table_bytes = SCALAR_BYTES * spec.scalar_rows * max(len(spec.scalar_names), 1)
@@ -239,16 +238,23 @@ def _validate_order(lineage: Mapping[bytes, SettledTask]) -> None:
         raise InvalidCertificate(f"task {show_hash(cycle[0])} starts from its own result") from None
 
 
-def check_untrusted(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
+def _limit_distinct(data: bytes) -> int:
+    """Return the most distinct nodes that a check of a program goes through."""
+    nodes = bound_distinct(data)
+    is_long = nodes > MAX_NODES or len(data) > MAX_PROGRAM_BYTES
+    return min(nodes, DEEP_DISTINCT) if is_long else nodes
+
+
+def check_untrusted(data: bytes) -> CheckedProgram:
     """Check a certificate's program in bounded time.
 
     :raises ProgramError: It is invalid.
-    :raises NotChecked: It may be that of a later runtime, or has more than ``most_distinct`` distinct nodes.
+    :raises NotChecked: It may be that of a later runtime, or is `TooCostly`.
     """
     try:
-        return check_bytes(data, most_distinct)
+        return check_bytes(data, _limit_distinct(data))
     except TooManyDistinct:
-        raise TooCostly(f"a program has more than {most_distinct:,} distinct nodes, too many to check") from None
+        raise TooCostly(f"a deep program has more than {DEEP_DISTINCT:,} distinct nodes, too many to check") from None
     except ProgramError:
         program = decode_program(data)
         has_known_inputs = all(source.kind in INPUT_KINDS for source in program.inputs)

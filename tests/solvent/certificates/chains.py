@@ -68,7 +68,9 @@ class Site:
         """Submit a task that continues its plan's base, starts from the end of ``origin``, or uploads ``start``."""
         start = self.ends.get(plan.base or origin, start or {})
         tiny, session = build_task(plan, start), self.market.session(SUBMITTER, "submitter")
-        order = build_order(Rules.of(system.RULES_VERSION), self.market.state, SUBMITTER, tiny, start, plan.readers)
+        order = build_order(
+            Rules.of(system.RULES_VERSION), self.market.state, SUBMITTER, tiny, start, plan.readers, plan.options
+        )
         for blob in order.blobs:
             self.market.connection(SUBMITTER).put_blob(blob, secret_key_of(SUBMITTER))
         for call in order.calls:

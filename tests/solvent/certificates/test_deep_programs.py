@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from solvent.bench.market.harness.tasks import START, TRAINING
+from solvent.bench.market.harness.tasks import START, TOLERANCE, TRAINING, TaskTerms
 from solvent.certificates import InvalidCertificate, NotChecked, verify_folder
+from solvent.certificates.evidence import show_hash
 from solvent.certificates.statement import CERTIFICATE_FILE, DEEP_PREDICATE_TYPE, POOL_PREDICATE_TYPE, encode_statement
 from solvent.certificates.validation import DEEP_DISTINCT, ProgramBudget, validate_programs
 from solvent.formats.state_files import MAX_LISTING_BYTES, Elsewhere, Listing
@@ -17,10 +18,13 @@ from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.vm.check import MAX_INPUTS, MAX_NAME
 from solvent.runtime.vm.operator_base import MAX_RANK
 from solvent.runtime.vm.program import MAX_EXACT_INPUTS, MAX_EXACT_PROGRAM_BYTES, MAX_NODES, Input, Named, Node, Program
-from tests.solvent.certificates.chains import forge_certificate, read_evidence
+from tests.rpc.view import View, ask
+from tests.solvent.certificates.chains import PLAN, forge_certificate, read_evidence, start_development
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.extremes import add_ancestors, change_training, end_with_fault
 from tests.solvent.certificates.own_chain import OwnChain
+from tests.solvent.certificates.test_boundaries import certify_with_inputs
+from tests.solvent.certificates.verifying import verify
 
 FILL = Node("fill", (0, 1), ())
 UPPER_BOUND = "the pool of verifiers is an upper bound"
@@ -97,6 +101,34 @@ def test_a_fault_at_the_end_of_a_deep_program_fails_without_a_replay(chain: OwnC
     assert not isinstance(caught.value, NotChecked)
 
 
+def test_a_tolerant_task_has_no_deep_init_program(chain: OwnChain) -> None:
+    add_ancestors(chain, [lengthen_init(MAX_NODES)])
+    chain.change_spec(1, mode=tasks.TOLERANT, precision="bf16", tau_max=TOLERANCE)
+    with pytest.raises(InvalidCertificate, match="needs exact mode"):
+        verify_folder(chain.folder, chain.publish())
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    "plan",
+    [
+        PLAN._replace(program=replace(TRAINING, nodes=TRAINING.nodes + (FILL,) * MAX_NODES), recompute=True),
+        PLAN._replace(tensors=MAX_EXACT_INPUTS - 2),
+    ],
+    ids=["nodes", "tensors"],
+)
+def test_a_deep_task_is_certified_and_replayed(plan: TaskTerms, tmp_path: Path) -> None:
+    site = start_development(tmp_path)
+    task = site.settle(plan._replace(segments=1, interval=1, audits=1))
+    folder = certify_with_inputs(site, task, task, tmp_path / "model")
+    assert json.loads((folder / CERTIFICATE_FILE).read_bytes())["predicateType"] == DEEP_PREDICATE_TYPE
+    document = verify(site, folder, "--replay", "all")
+    assert (document["verdict"], document["replayed"]) == ("verified", 2)
+    assert document["pools"][show_hash(task)].get("upper_bound", False) == plan.recompute
+    shown = ask(View(site.market.chain, tmp_path), "tasks_get", show_hash(task))["result"]
+    assert ("That is an upper bound" in shown["assurance"]["text"]) == plan.recompute
+
+
 def test_the_budget_suffices_for_the_longest_program() -> None:
     longest = tasks.check_weight(MAX_EXACT_PROGRAM_BYTES, DEEP_DISTINCT)
     assert longest <= ProgramBudget()._nanoseconds
@@ -104,9 +136,9 @@ def test_the_budget_suffices_for_the_longest_program() -> None:
 
 @pytest.mark.thorough
 def test_a_program_with_too_many_distinct_nodes_is_not_replayed_and_accuses_nobody(chain: OwnChain) -> None:
-    add_ancestors(chain, [lengthen_init(MAX_NODES, distinct=MAX_NODES)])
+    add_ancestors(chain, [lengthen_init(MAX_NODES, distinct=DEEP_DISTINCT)])
     certified = verify_folder(chain.folder, chain.publish()).certified
-    with pytest.raises(NotChecked, match="more than 16,384 distinct nodes"):
+    with pytest.raises(NotChecked, match="more than 8,192 distinct nodes"):
         validate_programs(certified, certified.lineage.values())
 
 
