@@ -7,6 +7,8 @@ import { EXCLUSION, isEvaluation } from "../lib/labels.js";
 import { NODE_URL } from "../lib/rpc.js";
 
 const BEFORE_AUDIT = ["profiling", "pooled", "assigned", "training", "proved"];
+/** The runtime version of release 0.4.0. A task that needs it takes no earlier solver, whatever it requires. */
+const SLASHABLE_SINCE = 4;
 
 /** A part of all verifier stake, rounded down: 99.96 % is not all. */
 const shareOf = (stake, pool) => format.percent((1000n * BigInt(stake)) / (BigInt(pool.all_stake) || 1n), 1000);
@@ -18,7 +20,7 @@ function missingPool(task) {
 }
 
 /** What narrowed the pool, whether the task waits for it, and whether its solver can be slashed. */
-function poolNotes({ pool: drawn, shortage, requirements }) {
+function poolNotes({ pool: drawn, shortage, requirements, rules }) {
   const exclusions = drawn?.pool.exclusions ?? [];
   const describe = ({ reason, stake }) => `${EXCLUSION[reason] ?? reason} (${shareOf(stake, drawn.pool)})`;
   const outside = exclusions.map(describe);
@@ -29,7 +31,7 @@ function poolNotes({ pool: drawn, shortage, requirements }) {
     Number(drawn?.replaced)
       ? `Drawn verifiers that were replaced: ${drawn.replaced}. Each gave colluding verifiers another chance.`
       : null,
-    requirements?.slashable === false
+    requirements?.slashable === false && rules < SLASHABLE_SINCE
       ? "The task takes solvers of releases before 0.4.0, which may keep their stake if they withhold a checkpoint."
       : null,
   ];
