@@ -410,10 +410,21 @@ class NamedValueJson(TypedDict):
     value: int
 
 
+class ProgramTotalsJson(TypedDict):
+    """The lengths of a program's whole lists, and the scalar operations of one step."""
+
+    inputs: int
+    nodes: int
+    state: int
+    metrics: int
+    gas: AmountJson
+
+
 class ProgramJson(TypedDict):
-    """A program's graph. ``state`` and ``metrics`` name its output values."""
+    """A program's graph, or a page of it. ``state`` and ``metrics`` name its output values."""
 
     inputs: list[InputJson]
     nodes: list[NodeJson]
     state: list[NamedValueJson]
     metrics: list[NamedValueJson]
+    totals: ProgramTotalsJson

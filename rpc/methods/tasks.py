@@ -22,7 +22,7 @@ from solvent.rpc.answers.tasks import (
 from solvent.rpc.errors import InvalidParameter, RecordPruned
 from solvent.rpc.index.rows import Heartbeat, place_key, status_prefix
 from solvent.rpc.node_view import NodeView
-from solvent.rpc.param_types import ACCOUNT, HASH, HEX, list_of, one_of, optional
+from solvent.rpc.param_types import ACCOUNT, COUNT, HASH, HEX, NUMBER, list_of, one_of, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views import pruned_tasks
 from solvent.rpc.views import tasks as task_views
@@ -31,6 +31,7 @@ from solvent.rpc.views.blocks import time_at
 from solvent.rpc.views.disputes.descent import disputes_of_task
 from solvent.rpc.views.origins import origins_of
 from solvent.rpc.views.pages import CURSOR, LIMIT, mark_complete, require_index, rows_page
+from solvent.rpc.views.programs import render_program
 from solvent.rpc.views.render import hex_of, render_record
 from solvent.rpc.views.scalars import f32_number
 from solvent.rpc.views.silences import list_silences
@@ -217,7 +218,9 @@ def _point(place: bytes, beat: Heartbeat) -> PointJson:
     }
 
 
-@TABLE.method("tasks_program", program=HASH)
-def program(node: NodeView, program: bytes) -> ProgramJson | None:
-    """Return a program's graph (inputs, nodes, types and operation counts), or null if it is unknown."""
-    return task_views.render_program(node.ledger.state(), program)
+@TABLE.method("tasks_program", program=HASH, offset=optional(NUMBER), limit=optional(COUNT))
+def program(node: NodeView, program: bytes, offset: int | None = None, limit: int | None = None) -> ProgramJson | None:
+    """Return a program's graph (inputs, nodes, types and operation counts), or null if it is unknown. With `offset`
+    (default 0) or `limit` (default 1000), each of its four lists has only that range. A program of more than 16,384
+    nodes, 4,096 inputs or 1 MiB needs one of them."""
+    return render_program(node.ledger.state(), program, offset, limit)

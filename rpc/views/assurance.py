@@ -19,16 +19,20 @@ def render_assurance(
     market: MarketParameters,
     options: tasks.Options,
     pool: tasks.Pool | None,
+    is_upper_bound: bool = False,
 ) -> ObjectJson:
     """Render a task's assurance. Its text gets the true whole amounts, which the runtime pads with zeros, what it
-    assumes, the value that is left against collusion if that is lower, and the ``pool`` if that is known."""
+    assumes, the value that is left against collusion if that is lower, and the ``pool`` if that is known.
+
+    :param is_upper_bound: Whether the pool may count verifiers with too little memory.
+    """
     assurance = tasks.assurance_of(spec, estimate, market, options)
     sentences = [restate_amounts(assurance.text, (assurance.loss, assurance.deterred), "down"), ASSUMPTION]
     against_collusion = compute_deterred_value(assurance.loss, estimate.solver_fee, coverage_of(spec, options), market)
     if against_collusion < assurance.deterred:
         sentences.append(_describe_collusion(against_collusion, market))
     if pool is not None:
-        sentences.append(_describe_pool(pool))
+        sentences.append(_describe_pool(pool, is_upper_bound))
     return render_record(assurance) | {"text": " ".join(sentences)}
 
 
@@ -37,10 +41,12 @@ def _describe_collusion(deterred: int, market: MarketParameters) -> str:
     return f"If each colludes with probability {percent}%, only {show_amount(deterred, 'down')} is deterred."
 
 
-def _describe_pool(pool: tasks.Pool) -> str:
+def _describe_pool(pool: tasks.Pool, is_upper_bound: bool) -> str:
     percent = 100 * pool.stake // pool.all_stake if pool.all_stake else 0
     about = "About " if pool.sampled else ""
     text = f"{about}{pool.verifiers} of {pool.all_verifiers} verifiers could be drawn, with {percent}% of all stake."
+    if is_upper_bound:
+        text += " That is an upper bound: the chain knows only a part of the memory that a very large program needs."
     if percent < 50:
         return f"{text} Warning: that is under half, so a small stake could decide the audit."
     return text

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
 from itertools import islice
 from typing import cast
 
@@ -14,11 +13,7 @@ from solvent.rpc.answers.tasks import (
     AuditJson,
     BroughtJson,
     DrawnPoolJson,
-    InputJson,
-    NodeJson,
     ProfileJson,
-    ProgramFiguresJson,
-    ProgramJson,
     ProofJson,
     ReadersJson,
     ReportJson,
@@ -30,19 +25,20 @@ from solvent.rpc.index.rows import SEEDED_POSITION, TaskRow
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks, pruned_tasks
 from solvent.rpc.views.assurance import render_assurance
+from solvent.rpc.views.programs import find_outline
 from solvent.rpc.views.render import hex_of, render_record
-from solvent.rpc.views.scalars import f32_number, shape_of
+from solvent.rpc.views.scalars import f32_number
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups, profiles, proofs, reports, system, tasks, workers
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.draw import find_largest, find_standstill
 from solvent.runtime.pallets.tasks import Task, first_segment, segment_count, segment_steps
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.required_version import needs_slashable_solver
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED, SETTLED
 from solvent.runtime.state import State
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.check import DEEP
+from solvent.runtime.vm.index import ProgramView
 
 MAX_ANCESTORS, MAX_SUCCESSORS = 32, 25
 MAX_SEARCHED_SUCCESSORS = 200
@@ -94,7 +90,10 @@ def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTa
     lineage = lineage_of(state, task)
     market, options = tasks.terms_of(state, task_id), tasks.options_of(state, task_id)
     drawn = pruned_tasks.pool_of(node, state, task_id)
-    assurance = render_assurance(task.spec, task.estimate, market, options, drawn.pool if drawn else None)
+    outline = find_outline(state, task.spec.program)
+    pool = drawn.pool if drawn else None
+    is_upper_bound = options.recompute and _may_be_deep(state, task_id, task)
+    assurance = render_assurance(task.spec, task.estimate, market, options, pool, is_upper_bound)
     payments, slashes = pruned_tasks.money_of(node, state, task_id, task)
     return {
         **summarize(node, state, task_id, task),
@@ -113,13 +112,20 @@ def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTa
         "slashes": [render_record(slash) for slash in slashes],
         "deadline": str(task.deadline),
         "rules": tasks.required_version_of(state, task_id),
-        "program": _program_figures(state, task.spec.program),
+        "program": outline.figures if outline else None,
         "profile": profile_of(state, task_id, task),
         "proof": proof_of(node, state, task_id, task),
         "result": pruned_tasks.result_of(state, task_id, task),
         "readers": readers_of(state, task_id),
         "losses": hex_of(curve) if (curve := tasks.CURVES.get(state, task_id)) else None,
     }
+
+
+def _may_be_deep(state: State, task_id: bytes, task: Task) -> bool:
+    """Return whether a task has a deep program, or may have had one that is pruned."""
+    outlines = [find_outline(state, root) for root in (task.spec.program, task.spec.init_program) if root]
+    is_possible = tasks.required_version_of(state, task_id) >= DEEP.since
+    return any(outline.is_deep if outline else is_possible for outline in outlines)
 
 
 def _requirements(state: State, task_id: bytes) -> ObjectJson:
@@ -169,13 +175,12 @@ def uploaded_weights_of(state: State, task_id: bytes) -> BroughtJson | None:
     spec = tasks.require_task(state, task_id).spec
     if spec.start == EMPTY_STATE_ROOT or spec.base:
         return None
-    init = checked_program(state, spec.init_program)
-    sizes = [kind.bytes for _, _, kind in init.start_state] if init else None
+    init = find_outline(state, spec.init_program) if spec.init_program else None
     return {
         "task": hex_of(task_id),
         "root": hex_of(spec.start),
-        "tensors": None if sizes is None else len(sizes),
-        "bytes": None if sizes is None else str(sum(sizes)),
+        "tensors": init.start_tensors if init else None,
+        "bytes": str(init.start_bytes) if init else None,
     }
 
 
@@ -198,7 +203,7 @@ def profile_of(state: State, task_id: bytes, task: Task) -> ProfileJson | None:
     profile, findings = profiles.PROFILES.get(state, key), profiles.FINDINGS.get(state, key)
     if profile is None:
         return None
-    worst, checked = findings.worst if findings else None, checked_program(state, task.spec.program)
+    worst, checked = findings.worst if findings else None, tasks.find_program(state, task.spec.program)
     is_tensor = worst is not None and checked is not None and worst.tensor < len(checked.state)
     return {
         "verifier": to_ss58(key.verifier),
@@ -234,7 +239,7 @@ def reports_of(state: State, task_id: bytes) -> list[ReportJson]:
     task, board = tasks.TASKS.get(state, task_id), proofs.AUDITS.get(state, task_id)
     if task is None or board is None or task.spec.mode != tasks.TOLERANT:
         return []
-    checked, rendered = checked_program(state, task.spec.program), []
+    checked, rendered = tasks.find_program(state, task.spec.program), []
     for audit in board.audits:
         for segment in range(1, segment_count(task.spec)):
             report = reports.REPORTS.get(state, reports.ReportKey(task_id, board.attempt, audit.verifier, segment))
@@ -243,7 +248,7 @@ def reports_of(state: State, task_id: bytes) -> list[ReportJson]:
     return rendered
 
 
-def _report(audit: proofs.Audit, segment: int, report: reports.Report, checked: CheckedProgram) -> ReportJson:
+def _report(audit: proofs.Audit, segment: int, report: reports.Report, checked: ProgramView) -> ReportJson:
     judgement = report.judgement
     is_whole = judgement.tensor >= len(checked.state)
     return {
@@ -298,58 +303,4 @@ def _segment(task: Task, proof: Proof, board: Board, segment: int, reasons: dict
         "required": reasons.get(segment) if segment in board.required else None,
         "passedBy": [to_ss58(audit.verifier) for audit in drawn if segment not in audit.failed],
         "failedBy": [to_ss58(audit.verifier) for audit in drawn if segment in audit.failed],
-    }
-
-
-def checked_program(state: State, program_root: bytes) -> CheckedProgram | None:
-    """Return the checked form of a program that some task named."""
-    data = tasks.PROGRAMS.get(state, program_root)
-    return None if data is None else check_bytes(data)
-
-
-def _program_figures(state: State, program_root: bytes) -> ProgramFiguresJson | None:
-    checked = checked_program(state, program_root)
-    if checked is None:
-        return None
-    return {
-        "nodes": len(checked.program.nodes),
-        "inputs": len(checked.program.inputs),
-        "values": len(checked.values),
-        "state": [{"name": entry, **shape_of(*kind)} for entry, _, kind in checked.state],
-        "parameters": str(sum(kind.elements for _, _, kind in checked.state)),
-    }
-
-
-def render_program(state: State, program_root: bytes) -> ProgramJson | None:
-    """Render a program's graph: its inputs, its nodes with their output types, and its outputs."""
-    data = tasks.PROGRAMS.get(state, program_root)
-    return None if data is None else _render_program(data)
-
-
-@lru_cache(maxsize=8)
-def _render_program(data: bytes) -> ProgramJson:
-    checked = check_bytes(data)
-    ends = (*checked.node_starts[1:], len(checked.values))
-    nodes: list[NodeJson] = [
-        {
-            "node": number,
-            "op": node.op,
-            "attributes": [str(attribute) for attribute in node.attributes],
-            "inputs": list(node.inputs),
-            "outputs": [{"value": value, **shape_of(*checked.values[value])} for value in range(start, end)],
-            "gas": str(gas),
-        }
-        for number, (node, start, end, gas) in enumerate(
-            zip(checked.program.nodes, checked.node_starts, ends, checked.node_gas, strict=True)
-        )
-    ]
-    inputs: list[InputJson] = [
-        {"value": value, "kind": spec.kind, "name": spec.name, **shape_of(spec.dtype, spec.shape)}
-        for value, spec in enumerate(checked.program.inputs)
-    ]
-    return {
-        "inputs": inputs,
-        "nodes": nodes,
-        "state": [{"name": named.name, "value": named.value} for named in checked.program.state],
-        "metrics": [{"name": named.name, "value": named.value} for named in checked.program.metrics],
     }

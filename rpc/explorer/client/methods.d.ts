@@ -306,8 +306,12 @@ export interface MethodTypes {
    * The list is empty for a task that merges nothing.
    */
   "tasks_origins": { params: [task: string] | { task: string }; result: Array<Origin> };
-  /** Return a program's graph (inputs, nodes, types and operation counts), or null if it is unknown. */
-  "tasks_program": { params: [program: string] | { program: string }; result: Program | null };
+  /**
+   * Return a program's graph (inputs, nodes, types and operation counts), or null if it is unknown. With `offset`
+   * (default 0) or `limit` (default 1000), each of its four lists has only that range. A program of more than 16,384
+   * nodes, 4,096 inputs or 1 MiB needs one of them.
+   */
+  "tasks_program": { params: [program: string, offset?: number | string | null, limit?: number | null] | { program: string; offset?: number | string | null; limit?: number | null }; result: Program | null };
   /**
    * Return a task's loss curve from the solvers' heartbeats, oldest first, with at most 2000 points. Of the heartbeats
    * before the task's `indexedFrom`, the node knows at most the last.
@@ -1533,14 +1537,17 @@ export interface Point { attempt: number; step: number; loss: number | string; b
  */
 export interface Profile { verifier: string; status: string; fit: boolean | null; tensor: string | null; distance: string | null; threshold: string | null; until: string }
 
-/** A program's graph. `state` and `metrics` name its output values. */
-export interface Program { inputs: Array<Input>; nodes: Array<Node>; state: Array<NamedValue>; metrics: Array<NamedValue> }
+/** A program's graph, or a page of it. `state` and `metrics` name its output values. */
+export interface Program { inputs: Array<Input>; nodes: Array<Node>; state: Array<NamedValue>; metrics: Array<NamedValue>; totals: ProgramTotals }
 
 /**
  * A program's size. `parameters` counts the elements of the whole state, including the optimizer's. The model's own
  * tensors are the entries of `state` whose names start with `model.`.
  */
 export interface ProgramFigures { nodes: number; inputs: number; values: number; state: Array<NamedTensor>; parameters: string }
+
+/** The lengths of a program's whole lists, and the scalar operations of one step. */
+export interface ProgramTotals { inputs: number; nodes: number; state: number; metrics: number; gas: string }
 
 /**
  * A proof-of-learning with its audits. `windowEnd` is the clock height at which the challenge window closes; during

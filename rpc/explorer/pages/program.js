@@ -3,10 +3,11 @@
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import * as ui from "../components/common.js";
+import { PAGE_ROWS, pager } from "../components/pager.js";
 import { notFound } from "../components/tables.js";
 import { decimalOf } from "../lib/scalar.js";
 
-const FIRST_ROWS = 200;
+const LISTS = ["nodes", "inputs", "state", "metrics"];
 
 const typeText = (tensor) =>
   format.sanitize(tensor.dtype, 10) + (tensor.shape?.length ? `[${tensor.shape.join(", ")}]` : "");
@@ -70,44 +71,43 @@ const outputTable = (caption, rows) =>
     { empty: "None." },
   );
 
+/** Load the page of each list that the reader has turned to. One call answers for all lists at the same offset. */
+async function load(context, id) {
+  const offsets = Object.fromEntries(LISTS.map((list) => [list, context.state[list] ?? 0]));
+  const asked = [...new Set(Object.values(offsets))];
+  const pages = await Promise.all(asked.map((offset) => context.call("tasks_program", [id, offset, PAGE_ROWS])));
+  if (pages.includes(null)) return null;
+  const lists = LISTS.map((list) => [list, pages[asked.indexOf(offsets[list])][list]]);
+  return { ...Object.fromEntries(lists), totals: pages[0].totals, offsets };
+}
+
 function view(program, context, id) {
-  const shown = context.state.all ? program.nodes : program.nodes.slice(0, FIRST_ROWS);
-  const total = program.nodes.reduce((sum, node) => sum + BigInt(node.gas), 0n);
+  const { totals } = program;
   const maximum = Math.max(...program.nodes.map((node) => Number(node.gas)), 1);
-  const showAll = () => {
-    context.state.all = true;
-    context.draw();
-  };
+  const pagerOf = (list) =>
+    pager(list, program.offsets[list], totals[list], (offset) => {
+      context.state[list] = offset;
+      context.reload();
+    });
   return [
     ui.heading("Program", ui.hash(id, { copy: "program hash" })),
     ui.metrics([
-      ["Nodes", ui.number(program.nodes.length)],
-      ["Inputs", ui.number(program.inputs.length)],
-      ["State tensors", ui.number(program.state.length)],
+      ["Nodes", ui.number(totals.nodes)],
+      ["Inputs", ui.number(totals.inputs)],
+      ["State tensors", ui.number(totals.state)],
       [
         "Work per step",
-        h("span", { class: "num", title: format.grouped(total) }, format.compact(total)),
+        h("span", { class: "num", title: format.grouped(totals.gas) }, format.compact(totals.gas)),
         "scalar operations",
       ],
     ]),
-    ui.section(
-      "Nodes",
-      "in execution order",
-      ui.table("Nodes", nodeColumns(maximum), shown, { key: (node) => String(node.node) }),
-      shown.length < program.nodes.length
-        ? h(
-            "p",
-            { class: "more" },
-            h("button", { type: "button", on: { click: showAll } }, `Show all ${format.grouped(program.nodes.length)}`),
-          )
-        : null,
-    ),
-    ui.section("Inputs", null, ui.table("Inputs", inputColumns, program.inputs.slice(0, 500), { empty: "None." })),
+    ui.section("Nodes", "in execution order", pagerOf("nodes"), ui.table("Nodes", nodeColumns(maximum), program.nodes)),
+    ui.section("Inputs", null, pagerOf("inputs"), ui.table("Inputs", inputColumns, program.inputs, { empty: "None." })),
     h(
       "div",
       { class: "halves" },
-      ui.section("Next state", null, outputTable("Next state", program.state.slice(0, 500))),
-      ui.section("Metrics", null, outputTable("Metrics", program.metrics.slice(0, 100))),
+      ui.section("Next state", null, pagerOf("state"), outputTable("Next state", program.state)),
+      ui.section("Metrics", null, pagerOf("metrics"), outputTable("Metrics", program.metrics)),
     ),
   ];
 }
@@ -116,6 +116,6 @@ export const programPage = {
   name: "program",
   title: (program, id) => `Program ${format.shortHash(id)}`,
   notFound: (id) => notFound("Program", id),
-  load: (context, id) => context.call("tasks_program", [id]),
+  load,
   view,
 };

@@ -5,6 +5,7 @@ import * as format from "../lib/format.js";
 import * as ui from "../components/common.js";
 import { disputeColumns, isOver, taskBadge, notFound } from "../components/tables.js";
 import { assurancePanel, certificatePanel } from "../components/assurance.js";
+import { PAGE_ROWS, pager } from "../components/pager.js";
 import { lossCurve } from "../components/loss_chart.js";
 import { completeCurve } from "../lib/losses.js";
 import { segmentBar, segmentTable, auditColumns } from "../components/segments.js";
@@ -170,7 +171,7 @@ function modelSize({ state }) {
   return ["parameters", h("span", { title }, ui.number(count))];
 }
 
-function programPanel(task) {
+function programPanel(task, context) {
   const { program, spec } = task;
   if (!program)
     return ui.section(
@@ -192,6 +193,11 @@ function programPanel(task) {
     },
     { head: "Elements", num: true, cell: (tensor) => ui.number(elementsOf(tensor)) },
   ];
+  const offset = context.state.tensorOffset ?? 0;
+  const turnTo = (next) => {
+    context.state.tensorOffset = next;
+    context.draw();
+  };
   return ui.section(
     "Program",
     h("a", { href: ui.href("program", spec.program) }, "full graph"),
@@ -219,7 +225,8 @@ function programPanel(task) {
       "details",
       { class: "disclosure" },
       h("summary", {}, format.count(program.state.length, "state tensor")),
-      ui.table("State", stateColumns, program.state.slice(0, 300)),
+      pager("state tensors", offset, program.state.length, turnTo),
+      ui.table("State", stateColumns, program.state.slice(offset, offset + PAGE_ROWS)),
     ),
   );
 }
@@ -345,7 +352,7 @@ function view({ task, points, entries, data, demands, reports, origins, otherSol
         onlyMerges(task, origins) ? null : mergeGraphPanel(origins, false),
         lineagePanel({ ...task, brought: isMerged(task, origins) ? null : task.brought }),
         isWaiting(task) ? null : dataPanel(data),
-        programPanel(task),
+        programPanel(task, context),
         specificationPanel(task),
       ),
       h(

@@ -120,8 +120,8 @@ def _leaf_label(replay: Replay, game: Game, descent: Descent) -> str:
         if descent.leaf == checked.step_width - 1:
             return "the next state"
         node, _ = checked.producer(descent.leaf)
-        source = checked.program.inputs[descent.leaf] if node < 0 else None
-        what = f"{source.kind} {source.name}" if source else checked.program.nodes[node].op
+        source = checked.inputs[descent.leaf] if node < 0 else None
+        what = f"{source.kind} {source.name}" if source else checked.nodes[node].op
         return f"value {descent.leaf} = {what} {checked.values[descent.leaf]}"
     if descent.level is Level.STATE:
         name, _, kind = checked.state[descent.leaf]

@@ -14,7 +14,6 @@ from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import SEEDED_POSITION, dispute_key, kind_prefix, place_of
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks
-from solvent.rpc.views.tasks import checked_program
 from solvent.runtime import registry
 from solvent.runtime.codec import decode
 from solvent.runtime.dispute.moves import Party
@@ -24,7 +23,8 @@ from solvent.runtime.pallets.disputes import ClaimKind, Dispute
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.state import State
-from solvent.runtime.vm.check import CheckedProgram, check_program
+from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.tolerance import magnitude_program
 
 OPENED_BY = {
@@ -116,9 +116,9 @@ def find_spec(ledger: Ledger, indexes: Indexes, state: State, task: bytes) -> Ta
     return None if submission is None else decode(submission.spec, TaskSpec)
 
 
-def find_program(ledger: Ledger, indexes: Indexes, state: State, task: bytes, root: bytes) -> CheckedProgram | None:
+def find_program(ledger: Ledger, indexes: Indexes, state: State, task: bytes, root: bytes) -> ProgramView | None:
     """Return a program that a task named, or by which the magnitudes of its segments are disputed."""
-    checked = checked_program(state, root)
+    checked = tasks.find_program(state, root)
     submission = _submission(ledger, indexes, task) if checked is None else None
     if submission is None:
         return checked

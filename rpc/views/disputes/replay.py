@@ -25,7 +25,7 @@ from solvent.runtime.dispute.records import Game, Verdict
 from solvent.runtime.pallets import disputes
 from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.state import State
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.job import Claim
 
 
@@ -48,7 +48,7 @@ class Replay:
     """A dispute from its claim to its latest move. ``ended`` is the place (block, event) of its end, if it has one."""
 
     claim: Claim
-    checked: CheckedProgram
+    checked: ProgramView
     moves: tuple[Played, ...]
     ended: tuple[int, int] | None
 
