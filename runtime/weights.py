@@ -39,6 +39,7 @@ LONGEST_ARGUMENTS = {
     "tasks.submit": MAX_BYTES,
     "tasks.submit_counted": MAX_BYTES,
     "tasks.submit_for": MAX_BYTES,
+    "tasks.submit_with_frozen": MAX_BYTES,
     "tasks.submit_with_options": MAX_BYTES,
     "tasks.submit_with_requirements": MAX_BYTES,
     "utility.batch_all": MAX_BYTES,

@@ -63,6 +63,7 @@ PERMITTED = {
             "submit_for",
             "submit_with_options",
             "submit_with_requirements",
+            "submit_with_frozen",
             "place_data",
             "locate",
             "name",

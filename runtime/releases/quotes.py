@@ -52,11 +52,13 @@ def pool_as_of(
     options: Options = NO_OPTIONS,
     submitter: bytes | None = None,
     allowlist: Collection[bytes] | None = None,
+    omits_frozen: bool = False,
 ) -> tasks.PoolEstimate | None:
     """Return the verifiers that could be drawn now to audit a submission, or None before runtime version 4.
 
     :param submitter: the account that would submit it, which cannot audit it.
     :param allowlist: the readers of a private task.
+    :param omits_frozen: whether it is submitted with `tasks.SubmitWithFrozen`.
     :raises DispatchError: as `price_as_of` does.
     """
     network = system.parameters(state)
@@ -69,6 +71,8 @@ def pool_as_of(
     init = check_bytes(init_bytes) if spec.init_program else None
     derived = derive_programs(spec, program, network.market.noise_replays)
     needed = compute_required_version(spec, program, init, derived, options)
+    if omits_frozen:
+        needed = max(needed, tasks.FROZEN_SINCE)
     start = [blobs.Item(bytes(32), kind.bytes) for _, _, kind in (init or program).start_state]
     reserves = as_of(rules, compute_reserves)(spec, price, program, network, options)
     job = Job(

@@ -661,6 +661,14 @@ export interface CallTypes {
    */
   "tasks.submit_with_requirements": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer; recompute: boolean; deterred: Integer; base_url: string }; requirements: { pool_stake: Integer; slashable: boolean } };
   /**
+   * Submit a public, exact task as `SubmitWithRequirements` does. Its demands cover only the tensors that training
+   * changes, and its workers need runtime version 7.
+   * - `submission`: The task.
+   * - `options`: What the submitter asks for besides the spec.
+   * - `requirements`: What it requires of the task's workers.
+   */
+  "tasks.submit_with_frozen": { submission: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer; recompute: boolean; deterred: Integer; base_url: string }; requirements: { pool_stake: Integer; slashable: boolean } };
+  /**
    * Prove that tensors of a task's start state come from the final state of another task.
    * - `task`: The task's id.
    * - `base`: The id of that other task.

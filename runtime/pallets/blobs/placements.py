@@ -187,13 +187,18 @@ def weigh_holders(state: State) -> int:
     return CALLS["blobs.holder"] * len(ROSTER.get(state))
 
 
+def fits_placement(limits: BlobParameters, sizes: Sequence[int]) -> bool:
+    """Return whether blobs of these sizes can be placed together."""
+    return len(sizes) <= limits.maximum_items and 0 < sum(sizes) <= limits.maximum_bytes
+
+
 def require_size(state: State, items: Sequence[Item]) -> None:
     """Raise `PlacementTooLarge` if a placement is empty or exceeds the limits."""
     config = parameters(state)
-    size = sum(item.size for item in items)
-    if not 0 < len(items) <= config.maximum_items or not 0 < size <= config.maximum_bytes:
+    sizes = [item.size for item in items]
+    if not fits_placement(config, sizes):
         raise PlacementTooLarge(
-            f"{len(items)} blobs of {size} bytes; at most {config.maximum_items} of {config.maximum_bytes}"
+            f"{len(items)} blobs of {sum(sizes)} bytes; at most {config.maximum_items} of {config.maximum_bytes}"
         )
 
 

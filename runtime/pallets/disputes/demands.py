@@ -19,6 +19,9 @@ task is protected as well. It pays the holders and `compute_delivery_price`, and
 the state is placed, the window stays open for as long as a committee had to fetch it: the submitter can still appeal,
 or reject a wrong ciphertext.
 
+**A task can leave its frozen tensors out** (`solvent.runtime.pallets.tasks.frozen`). The answer still has all roots,
+and those of the frozen tensors must be the start's. The committee gets only the others.
+
 In a private task only its readers can demand, and holders get encrypted states
 (`solvent.runtime.pallets.disputes.encrypted_states`).
 """
@@ -206,7 +209,8 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
         raise blobs.AvailabilityOff("this attempt began before such a state could be demanded on this network")
     stored = DEMANDS.get(ctx.state, key)
     earlier = stored if stored is not None and stored.attempt == task.attempt else None
-    items = state_items(ctx, task.spec, None, groups.is_private(ctx.state, args.task))
+    tensors = state_items(ctx, task.spec, None, groups.is_private(ctx.state, args.task))
+    items = _omit_frozen(ctx.state, args.task, tensors)
     blobs.require_size(ctx.state, items)
     committee_blocks = _committee_blocks(ctx.state, items)
 
@@ -235,7 +239,7 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     _, _, board = proofs.require_board(ctx.state, args.task)
     is_free = not by_verifier and args.segment in proofs.list_audited_states(task.spec, board)
     asks_validators = is_free or is_appeal or not blobs.is_on(ctx.state)
-    _pay_for_answer(ctx, origin, args, items, asks_validators)
+    _pay_for_answer(ctx, origin, args, tensors, asks_validators)
     if not by_verifier and not is_free:
         _hold_costs(ctx, task, args.segment, origin, placement, blobs.compute_pot(ctx.state, items))
     if is_appeal:
@@ -351,9 +355,10 @@ def answer(
     demand = DEMANDS.get(ctx.state, key)
     if demand is None or demand.attempt != task.attempt or demand.answered or not demand.open:
         raise NotDemanded(f"nobody waits for the state before segment {key.segment}")
-    items = state_items(ctx, task.spec, tensors)
+    items = _omit_frozen(ctx.state, key.task, state_items(ctx, task.spec, tensors))
     if _state_root(ctx, task.spec, tensors) != proof.checkpoints[key.segment - 1]:
         raise WrongState(f"these tensors are not those of the checkpoint before segment {key.segment}")
+    _require_unchanged(ctx.state, key, tensors)
     if public:
         items = state_items(ctx, task.spec, sealed, is_sealed=True)
         SEALED.put(ctx.state, demand.placement, Sealed(tensors=tuple(tensors), public=public))
@@ -364,6 +369,24 @@ def answer(
     proofs.note_placed_state(ctx, key.task, demand.placement)
     DEMANDS.put(ctx.state, key, replace(demand, answered=True))
     DEMAND_DUES.schedule(ctx.state, ctx.clock + POLL_BLOCKS, DemandDue(key=key, placement=demand.placement))
+
+
+def _omit_frozen(state: State, task_id: bytes, tensors: tuple[blobs.Item, ...]) -> tuple[blobs.Item, ...]:
+    """Return those of a state's tensors that a demand places."""
+    frozen = tasks.FROZEN.get(state, task_id)
+    if frozen is None:
+        return tensors
+    return tuple(tensor for tensor, frozen_root in zip(tensors, frozen, strict=True) if not frozen_root)
+
+
+def _require_unchanged(state: State, key: DemandKey, roots: Sequence[bytes]) -> None:
+    """Raise `WrongState` unless each tensor that is not placed is the start's. Nobody could get any other."""
+    for index, frozen_root in enumerate(tasks.FROZEN.get(state, key.task) or ()):
+        if frozen_root and roots[index] != frozen_root:
+            raise WrongState(
+                f"tensor {index} is frozen with root {frozen_root.hex()}, and the checkpoint before segment "
+                f"{key.segment} has {roots[index].hex()}"
+            )
 
 
 def _hold_committee_pay(ctx: Context, task: Task, key: DemandKey, demand: Demand, pay: int) -> bytes | None:

@@ -13,8 +13,8 @@ Storage
   and number of `USES`.
 - The roots of the programs that are derived for a tolerant task: `AUDIT_PROGRAMS` and `DERIVED`.
 - `DRAWABLE`: the waiting tasks whose beacon is fixed.
-- Fixed at submission: `OPTIONS`, `REQUIREMENTS`, `REQUIRED_AT`, `STARTS`, `NEEDS`, `FOOTPRINTS`, `RESERVES` and
-  `TERMS`.
+- Fixed at submission: `OPTIONS`, `REQUIREMENTS`, `REQUIRED_AT`, `STARTS`, `NEEDS`, `FOOTPRINTS`, `RESERVES`,
+  `FROZEN` and `TERMS`.
 - For clients and workers only: `NAMES`, `LOCATIONS`, `PROGRESS` and `CURVES`.
 - Queues: `LOOKS` and `RETRIES` of waiting tasks, `TURNS` of draws and deadlines, `SILENCE_CHECKS` of solvers, and
   `ENDED` of tasks to prune.
@@ -23,8 +23,8 @@ Storage
 
 Calls
 -----
-- Anybody: ``submit`` and ``submit_counted`` (`calls`), ``submit_for`` (`private`), ``submit_with_options`` and
-  ``submit_with_requirements`` (`options`). All go through `calls.enter`.
+- Anybody: ``submit`` and ``submit_counted`` (`calls`), ``submit_for`` (`private`), ``submit_with_options``,
+  ``submit_with_requirements`` and ``submit_with_frozen`` (`options`). All go through `calls.enter`.
 - The submitter: ``place_data`` and ``cancel`` (`calls`), ``locate`` (`locations`), ``name`` (`names`).
 - The solver: ``accept``, ``decline`` and ``heartbeat`` (`calls`), ``attach_losses`` (`curves`).
 
@@ -58,7 +58,7 @@ Two limits end a task that would otherwise wait again. It has *failed* once ``ma
 
 Other modules
 -------------
-- What a task is: `spec`, `programs`, `start_states`, `size_limits`, `tolerance`.
+- What a task is: `spec`, `programs`, `start_states`, `frozen`, `size_limits`, `tolerance`.
 - What it costs: `pricing`, `minimum_prices`, `window`, `speed`, `terms`.
 - What its workers lock, and what that deters: `stakes`, `reserves`, `assurance`.
 - Who can be drawn: `eligibility`, `candidates`, `pool`, `footprints`, `required_version`.
@@ -117,9 +117,12 @@ from solvent.runtime.pallets.tasks.storage import (
 )
 from solvent.runtime.pallets.tasks.terms import change_market, terms_of
 from solvent.runtime.pallets.tasks.curves import CURVES, CURVES_SINCE, MAXIMUM_CURVE_STEPS, AttachLosses
-from solvent.runtime.pallets.tasks.options import SubmitWithOptions, SubmitWithRequirements, weigh_options
+from solvent.runtime.pallets.tasks.options import (
+    SubmitWithFrozen, SubmitWithOptions, SubmitWithRequirements, weigh_options,
+)
+from solvent.runtime.pallets.tasks.frozen import FROZEN_SINCE
 from solvent.runtime.pallets.tasks.eligibility import Reason
 from solvent.runtime.pallets.tasks.pool import Exclusion, Pool, PoolEstimate
 from solvent.runtime.pallets.tasks.storage import (
-    NO_REQUIREMENTS, REQUIREMENTS, REQUIREMENTS_SINCE, Requirements, requirements_of,
+    FROZEN, NO_REQUIREMENTS, REQUIREMENTS, REQUIREMENTS_SINCE, Requirements, requirements_of,
 )

@@ -5,8 +5,10 @@ from __future__ import annotations
 from solvent.runtime.codec import AccountId, Record
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets.tasks.calls import Submit, SubmitCounted, enter, weigh_counted
+from solvent.runtime.pallets.tasks.frozen import store_frozen
+from solvent.runtime.pallets.tasks.lifecycle import require_task
 from solvent.runtime.pallets.tasks.private import SubmitFor, enter_private, weigh_private
-from solvent.runtime.pallets.tasks.programs import weigh_schedules
+from solvent.runtime.pallets.tasks.programs import check_bytes, weigh_schedules
 from solvent.runtime.pallets.tasks.spec import Options
 from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, PALLET, REQUIRED_AT, REQUIREMENTS, Requirements
 from solvent.runtime.vm.check import encodes_deep_program
@@ -34,6 +36,18 @@ class SubmitWithRequirements(Record):
     """What it requires of the task's workers."""
 
 
+class SubmitWithFrozen(Record):
+    """Submit a public, exact task as `SubmitWithRequirements` does. Its demands cover only the tensors that training
+    changes, and its workers need runtime version 7."""
+
+    submission: SubmitCounted
+    """The task."""
+    options: Options
+    """What the submitter asks for besides the spec."""
+    requirements: Requirements
+    """What it requires of the task's workers."""
+
+
 def weigh_options(submission: Submit, options: Options) -> int:
     """Return the weight that options add to a submission, which is mostly that of computing schedules."""
     programs = (submission.program, submission.init_program) if options.recompute else ()
@@ -41,7 +55,7 @@ def weigh_options(submission: Submit, options: Options) -> int:
     return CALLS["tasks.submit_with_options"] + weigh_schedules(scheduled)
 
 
-def _weigh(args: SubmitWithOptions | SubmitWithRequirements) -> int:
+def _weigh(args: SubmitWithOptions | SubmitWithRequirements | SubmitWithFrozen) -> int:
     if isinstance(args.submission, SubmitFor):
         counted = args.submission.counted
         weight = weigh_private(args.submission)
@@ -61,8 +75,23 @@ def submit_with_options(ctx: Context, origin: AccountId, args: SubmitWithOptions
 def submit_with_requirements(ctx: Context, origin: AccountId, args: SubmitWithRequirements) -> None:
     """Submit a task that waits for a large enough pool of verifiers, or for a solver that can be slashed."""
     task_id = _enter(ctx, origin, args.submission, args.options)
-    if args.requirements != NO_REQUIREMENTS:
-        REQUIREMENTS.put(ctx.state, task_id, args.requirements)
+    _store_requirements(ctx, task_id, args.requirements)
+
+
+@PALLET.call(weight=_weigh)
+def submit_with_frozen(ctx: Context, origin: AccountId, args: SubmitWithFrozen) -> None:
+    """Submit a task whose demands leave its frozen tensors out, so that only the others must fit a placement."""
+    task_id = _enter(ctx, origin, args.submission, args.options)
+    _store_requirements(ctx, task_id, args.requirements)
+    spec = require_task(ctx.state, task_id).spec
+    programs = args.submission.submission
+    init = check_bytes(programs.init_program) if spec.init_program else None
+    store_frozen(ctx.state, spec, check_bytes(programs.program), init)
+
+
+def _store_requirements(ctx: Context, task_id: bytes, requirements: Requirements) -> None:
+    if requirements != NO_REQUIREMENTS:
+        REQUIREMENTS.put(ctx.state, task_id, requirements)
         REQUIRED_AT.put(ctx.state, task_id, ctx.number)
 
 

@@ -21,6 +21,7 @@ from solvent.runtime.pallets.tasks.storage import (
     CURVES,
     DERIVED,
     ENDED,
+    FROZEN,
     NEEDS,
     OPTIONS,
     OVER,
@@ -118,6 +119,7 @@ def _prune(state: State, task_id: bytes, task: Task) -> None:
     release_programs(state, task_id, task.spec)
     for per_task in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, REQUIREMENTS, REQUIRED_AT):
         per_task.delete(state, task_id)
+    FROZEN.delete(state, task_id)
     if task.status == SETTLED:
         # Slashes and their rewards stay, because whistleblowers estimate the rate of cheating from them.
         rewards = tuple(

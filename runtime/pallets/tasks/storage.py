@@ -244,6 +244,9 @@ LOCATIONS: Map[bytes, tuple[Location, ...]] = PALLET.map("locations", Hash, tupl
 """Task -> where its data and the state that it starts from may be had by URL, until the task is over."""
 STARTS: Map[bytes, tuple[Item, ...]] = PALLET.map("starts", Hash, tuple[Item, ...])
 """Task -> the tensors of the state that it starts from, sorted by name, if it has any, until the task is over."""
+FROZEN: Map[bytes, tuple[bytes, ...]] = PALLET.map("frozen", Hash, tuple[bytes, ...])
+"""Task whose demands leave frozen tensors out (`frozen`) -> for each tensor of its state, sorted by name, its root if
+it is frozen, and otherwise empty bytes."""
 DRAWABLE: Map[bytes, tuple[bytes, ...]] = PALLET.map("drawable", Hash, tuple[AccountId, ...])
 """Waiting task whose beacon is fixed -> the verifiers that it cannot do without, which may therefore not solve it. A
 waiting task without an entry lacks its data or its verifiers."""
