@@ -2,7 +2,8 @@
 
 A verifier first asks its node for the solver's files. If they do not arrive in time, it demands the state. Once a
 committee holds the state, the verifier fetches each tensor as a separate blob. If that fails too, it challenges every
-holder that signed for them and demands the state again, so that validators hold it.
+holder that signed for them and demands the state again, so that validators hold it. If a task's demands leave its
+frozen tensors out, those come from its start state.
 """
 
 from __future__ import annotations
@@ -26,19 +27,20 @@ from solvent.ml.exact.backend import DTYPES
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.privacy.demanded_states import OtherTensor, open_tensor, seal_tensor, show_part
 from solvent.ml.privacy.keys import derive_holders_secret, find_holders_secret
-from solvent.ml.training.checkpoints.partial_checkpoints import read_state
+from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, Find, read_state, refuse_omitted
 from solvent.ml.training.checkpoints.store import CheckpointStore, checkpoint_name
-from solvent.ml.training.hashing import compute_state_root, list_roots, tensor_content
+from solvent.ml.training.hashing import hash_tensors, list_roots, tensor_content
 from solvent.ml.training.proof import Blobs, checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.training.tensor_files import file_limit
-from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
+from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, layout_of
+from solvent.ml.workers.inputs.frozen_tensors import read_frozen, read_placed_layout
 from solvent.ml.workers.inputs.hosted_data import is_private_file
 from solvent.ml.workers.inputs.private_tasks import blobs_of, find_keys
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.service.agenda import do_all
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.proven import require_proven
-from solvent.runtime.commitments import chunk_count, tensor_bytes
+from solvent.runtime.commitments import chunk_count, state_tree, tensor_bytes
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks
@@ -99,7 +101,7 @@ def fetch_start(session: Session, task_inputs: TaskInputs, proof: Proof, segment
     seconds = _allow_seconds(layout)
     began = time.monotonic()
     if demand is not None:
-        placed = fetch_placed(session, task_id, proof, segment, layout)
+        placed = fetch_placed(session, task_id, proof, segment, layout, task_inputs.find)
         if placed is not None:
             return placed
         if demand.open:
@@ -122,16 +124,39 @@ def fetch_start(session: Session, task_inputs: TaskInputs, proof: Proof, segment
     raise missing
 
 
-def fetch_placed(session: Session, task_id: bytes, proof: Proof, segment: int, layout: Layout) -> Tensors | None:
-    """Fetch the state before a segment from its committee; None if it is not placed. Raises `StateMissing`."""
+def fetch_placed(
+    session: Session, task_id: bytes, proof: Proof, segment: int, layout: Layout, find: Find = refuse_omitted
+) -> Tensors | None:
+    """Fetch the state before a segment from its committee; None if it is not placed. Raises `StateMissing`.
+
+    :param find: returns the frozen tensors, if the task's demands leave them out.
+    """
     demand = _find_demand(session, task_id, proof.attempt, segment)
     if demand is None or _status(session, demand) != blobs.PLACED:
         return None
     key = disputes.DemandKey(task_id, segment)
-    root = proof.checkpoints[segment - 1]
-    seconds = _allow_seconds(layout) if _can_appeal(session, demand.placement) else math.inf
+    placed_layout = read_placed_layout(session.chain, task_id, layout)
+    seconds = _allow_seconds(placed_layout) if _can_appeal(session, demand.placement) else math.inf
     with limit_downloads(seconds):
-        return _fetch_placed(session, demand, layout, key, root)
+        placed = _fetch_placed(session, demand, placed_layout, key)
+    frozen = read_frozen(session.chain, task_id, layout)
+    _require_registered(placed, frozen, layout, proof, segment)
+    if not frozen:
+        return placed
+    try:
+        return dict(sorted((placed | find(frozen)).items()))
+    except NOT_THERE as error:  # it names no placement: the committee never had these, and must not be challenged
+        raise StateMissing(segment, f"its frozen tensors are unavailable: {error}") from None
+
+
+def _require_registered(
+    placed: Tensors, frozen: Sequence[Elsewhere], layout: Layout, proof: Proof, segment: int
+) -> None:
+    """Raise `ArtifactError` unless the placed and the frozen tensors make the state before a segment."""
+    roots = hash_tensors(placed) | {tensor.name: tensor.root for tensor in frozen}
+    root = proof.checkpoints[segment - 1]
+    if state_tree((name, *layout[name], roots[name]) for name in sorted(layout)).root != root:
+        raise ArtifactError(f"the tensors placed for segment {segment} are not state {root.hex()}")
 
 
 def size_of(layout: Layout) -> int:
@@ -191,9 +216,7 @@ def _status(session: Session, demand: disputes.Demand) -> str:
     return placement.status if placement is not None else ""
 
 
-def _fetch_placed(
-    session: Session, demand: disputes.Demand, layout: Layout, key: disputes.DemandKey, root: bytes
-) -> Tensors:
+def _fetch_placed(session: Session, demand: disputes.Demand, layout: Layout, key: disputes.DemandKey) -> Tensors:
     items = session.chain.read(blobs.ITEMS, demand.placement) or ()
     sealed: disputes.Sealed | None = session.chain.read(disputes.SEALED, demand.placement)
     secret_key = b"" if sealed is None else find_holders_secret(find_keys(session, key.task), sealed.public)
@@ -214,8 +237,6 @@ def _fetch_placed(
                 _require_own_placement(key, demand)
                 raise
         state[name] = np.frombuffer(data, DTYPES[dtype]).reshape(shape).copy()
-    if compute_state_root(state) != root:
-        raise ArtifactError(f"the tensors placed for segment {key.segment} are not state {root.hex()}")
     return state
 
 
@@ -448,12 +469,16 @@ def _place(
     step = checkpoint_steps(spec)[key.segment - 1]
     root = store.roots()[step]
     state = store.load(step, root)
-    contents = (tensor_content(state[tensor]) for tensor in sorted(state))
     roots = list_roots(state)
+    placed_layout = read_placed_layout(session.chain, key.task, layout_of(state))
+    named_roots = zip(sorted(state), roots, strict=True)
+    contents = (
+        (tensor_content(state[name]), tensor_root) for name, tensor_root in named_roots if name in placed_layout
+    )
     answer = _hand_over(session, shared, key, demand, root, contents, roots)
     if not demand.answered:
         session.call("disputes", answer)
-        session.log.event("state_placed", task=key.task.hex(), segment=key.segment, tensors=len(roots))
+        session.log.event("state_placed", task=key.task.hex(), segment=key.segment, tensors=len(placed_layout))
 
 
 def _require_own_placement(key: disputes.DemandKey, demand: disputes.Demand) -> None:
@@ -473,13 +498,17 @@ def _hand_over(
     key: disputes.DemandKey,
     demand: disputes.Demand,
     state_root: bytes,
-    contents: Iterable[bytes],
+    contents: Iterable[tuple[bytes, bytes]],
     roots: tuple[bytes, ...],
 ) -> disputes.PlaceState | disputes.PlaceSealed:
-    """Upload a state's tensors to the node, and return the answer for the chain."""
+    """Upload a state's tensors to the node, and return the answer for the chain.
+
+    :param contents: the bytes and the root of each tensor that is placed.
+    :param roots: the roots of all tensors.
+    """
     keys = find_keys(session, key.task)
     if not keys:
-        for content, root in zip(contents, roots, strict=True):
+        for content, root in contents:
             shared.put_blob(content, session.secret_key, root)
         return disputes.PlaceState(key.task, key.segment, roots)
     # Two states under one placement would share a keystream, and the node may know one of them.
@@ -491,6 +520,6 @@ def _hand_over(
     if answered is not None:
         require_proven(session.chain, disputes.SEALED, placement, lambda final: final == answered)
     secret_key = derive_holders_secret(keys) if answered is None else find_holders_secret(keys, answered.public)
-    sealed = (seal_tensor(secret_key, placement, item, content) for item, content in enumerate(contents))
+    sealed = (seal_tensor(secret_key, placement, item, content) for item, (content, _) in enumerate(contents))
     stored = tuple(plain.put_blob(tensor, session.secret_key) for tensor in sealed)
     return disputes.PlaceSealed(key.task, key.segment, roots, stored, public_key(secret_key))

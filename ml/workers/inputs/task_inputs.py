@@ -36,6 +36,7 @@ from solvent.ml.training.replay import Inputs, Runner, StepRunner
 from solvent.ml.training.tensor_files import file_limit, map_tensors
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, samples_layout
 from solvent.ml.training.weights.start_weights import find_sources, find_untouched
+from solvent.ml.workers.inputs.frozen_tensors import read_frozen
 from solvent.ml.workers.inputs.hosted_data import HostedBlobs
 from solvent.ml.workers.inputs.own_start import find_own_start
 from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of
@@ -228,6 +229,8 @@ def fetch_task_inputs(
     needs_start = find_own_start(session, task_id, spec) is None if trains else admitted.init_program is not None
     if needs_start and not is_taken:
         admitted.start()  # do not accept a task whose start state is unavailable
+    elif not is_taken and (frozen := read_frozen(session.chain, task_id, admitted.layout)):
+        admitted.find(frozen)  # no demand brings these, so a verifier that lacked them could give no verdict
     return replace(admitted, inputs=inputs)
 
 
