@@ -56,7 +56,14 @@ def standing_asks(client: Client, offers: Sequence[Offer]) -> list[Ask]:
     """Return the asks of the solvers that could now take every one of these tasks."""
     distinct_offers = {offer.spec: offer for offer in offers}.values()
     first, *others = (
-        find_solvers(client, offer.bundle, offer.spec, offer.estimate, offer.guarantee.requirements.slashable)
+        find_solvers(
+            client,
+            offer.bundle,
+            offer.spec,
+            offer.estimate,
+            offer.guarantee.requirements.slashable,
+            offer.guarantee.omits_frozen,
+        )
         for offer in distinct_offers
     )
     return [ask for ask in first if all(ask in asks for asks in others)]

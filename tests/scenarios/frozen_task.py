@@ -3,18 +3,27 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
+from pathlib import Path
 from typing import cast
 
+from solvent.bench.market.harness.market import CAPACITY
 from solvent.bench.market.shard_faults import REQUEST
 from solvent.client import Client
+from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
+from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.tasks.private_tasks import resolve_allowlist
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.proof import READS_PARTIAL
+from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.solver import Solver
 from solvent.runtime import codec
 from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import workers
 from tests.scenarios.holder_markets import CHOSEN
-from tests.scenarios.market import SUBMITTER, Market
+from tests.scenarios.market import BOND, SHORT_CLOCKS, SUBMITTER, DirectChain, Market
 from tests.support.chain import account, secret_key_of
 
 SOURCE = """
@@ -42,4 +51,37 @@ def submit(market: Market, given: Bundle, readers: tuple[str, ...] = FOR_ALL, au
     spec = codec.replace(offer.spec, salt=READS_PARTIAL + bytes(24), data=data)
     return submit_bundle(
         client, secret_key_of(SUBMITTER), offer.bundle, spec, (), state, resolve_allowlist(client, readers)
+    )
+
+
+def with_small_placements(folder: Path, maximum_bytes: int, reach: Reach = PUBLIC_ONLY) -> Market:
+    """Return a market without holders, whose block author holds demanded states of up to so many bytes."""
+    parameters = {"blobs": {"maximum_bytes": maximum_bytes, "answer_blocks": 20}} | SHORT_CLOCKS
+    market = Market(folder, DirectChain(parameters), reach)
+    market.validator("//Alice")
+    return market
+
+
+def enrol_solver(market: Market, name: str, strategy: SolverStrategy) -> Solver:
+    """Enrol a solver with a strategy that has no name, and let it declare its runtime version."""
+    offer = Offer(market.price, BOND, CAPACITY)
+    solver = market.enrol(name, workers.SOLVER, partial(Solver, offer=offer, strategy=strategy))
+    solver.turn()
+    return solver
+
+
+def submit_offer(market: Market, given: Bundle, request: Request = REQUEST) -> bytes:
+    """Submit a task with all that its offer chose."""
+    client = cast(Client, market.chain)
+    offer, _, state = prepare(client, given, replace(request, seed=1))
+    return submit_bundle(
+        client,
+        secret_key_of(SUBMITTER),
+        offer.bundle,
+        offer.spec,
+        state=state,
+        allowlist=resolve_allowlist(client, request.readers),
+        options=offer.options,
+        requirements=offer.guarantee.requirements,
+        omits_frozen=offer.guarantee.omits_frozen,
     )

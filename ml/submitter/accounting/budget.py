@@ -186,6 +186,9 @@ def price_demand(client: Client, task_id: bytes) -> int:
     program = check_bytes(client.read(tasks.PROGRAMS, task.spec.program))
     is_private = bool(client.read(groups.READERS, task_id))
     size = sum(sealed_sizes(program)) if is_private else state_bytes(program)
+    frozen = client.read(tasks.FROZEN, task_id)
+    if frozen is not None:
+        size -= sum(kind.bytes for (_, _, kind), root in zip(program.state, frozen, strict=True) if root)
 
     holders_pay = blobs.pot_for(network.blobs, size)
     version = max(client.read(system.RUNTIME_VERSION), DEMANDS_VERSION)  # earlier runtimes have no such price

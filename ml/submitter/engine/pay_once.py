@@ -116,6 +116,7 @@ def _submit_task(
         record=partial(_journal_spec, context, entry, task),  # again, if another account takes the task's id
         options=_choose_options(context, job, task, get_quote),
         requirements=offer.guarantee.requirements,
+        omits_frozen=offer.guarantee.omits_frozen,
         list_lineage=partial(
             context.builder.list_batched_lineage, job=job, done=context.journal.rounds, bundle=task.bundle
         ),
@@ -140,7 +141,7 @@ def _choose_options(
     if job.is_interim and not offer.options.challenge_blocks:
         # The later rounds may start before this task settles, and are wasted if its proof is refuted.
         at_risk = get_quote().sum_escrows_and_fees(first_round=context.journal.current_round + 1)
-    value = find_value(context.client, task.spec, offer.estimate, at_risk)
+    value = find_value(context.client, task.spec, offer.estimate, at_risk, offer.guarantee.omits_frozen)
     return codec.replace(offer.options, value=value)
 
 

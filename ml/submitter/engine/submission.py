@@ -92,6 +92,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     options: tasks.Options = tasks.NO_OPTIONS,
     requirements: tasks.Requirements = NO_REQUIREMENTS,
     list_lineage: Callable[[bytes], Sequence[Record]] = lambda _: (),
+    omits_frozen: bool = False,
 ) -> bytes:
     """Upload a task's blobs, submit it, and have holders keep its data; return its id.
 
@@ -101,6 +102,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     :param sender: sends the calls; by default the client.
     :param record: is called with the new spec, before that is sent, if another account has taken the task's id.
     :param list_lineage: returns, for the task's id, the calls of ``proofs`` that go in one batch with the payment.
+    :param omits_frozen: whether the task's demands leave its frozen tensors out (`Guarantee.omits_frozen`).
     :raises InsufficientBalance: before anything is uploaded.
     :raises ChainRefused: if the chain rejects a call, or would not place the data.
     """
@@ -142,7 +144,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
             submission = _upload_public(client, secret_key, bundle, spec, state, hosted_roots)
 
         # This is the call that pays the escrow.
-        call = build_call(client, spec, submission, options, requirements)
+        call = build_call(client, spec, submission, options, requirements, omits_frozen)
         outcome = _send_with_lineage(sender, secret_key, call, list_lineage(task_id))
         was_overtaken = not outcome.ok and client.read(tasks.TASKS, task_id) is not None
         if not was_overtaken:  # otherwise the next pass finds out by whom
@@ -180,12 +182,19 @@ def seal_samples(
 
 
 def build_call(
-    client: Client, spec: TaskSpec, submission: Any, options: tasks.Options, requirements: tasks.Requirements
+    client: Client,
+    spec: TaskSpec,
+    submission: Any,
+    options: tasks.Options,
+    requirements: tasks.Requirements,
+    omits_frozen: bool = False,
 ) -> Record:
     """Return the call that submits a task with its options, and with as much of its requirements as the chain knows.
 
     :param submission: a `tasks.SubmitCounted` or `tasks.SubmitFor`; on runtime version 1, a `tasks.Submit`.
     """
+    if omits_frozen:
+        return tasks.SubmitWithFrozen(submission, options, requirements)
     if requirements != NO_REQUIREMENTS and client.read(system.RUNTIME_VERSION) >= tasks.REQUIREMENTS_SINCE:
         return tasks.SubmitWithRequirements(submission, options, requirements)
     if requirements.slashable and options == tasks.NO_OPTIONS:

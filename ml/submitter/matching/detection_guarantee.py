@@ -19,6 +19,11 @@ from solvent.runtime.pallets.tasks.pricing import coverage_of
 from solvent.runtime.pallets.tasks.stakes import detection_of_one
 from solvent.times import show_duration
 
+FROZEN_CONDITION = (
+    "The frozen weights are too large to be demanded from the solver. So the audit needs them from their hub, your URL "
+    "or your node: keep them available until the task settles."
+)
+
 
 class Risk(NamedTuple):
     """The least chance that one false segment is caught, in parts, and the value that this deters, in nano-SOLV."""
@@ -59,6 +64,10 @@ class Guarantee:
     """How long the task waits after its proof for the pool that it requires."""
     asks_lapse: bool = False
     """Whether verifiers that go offline lower the stake that the task waits for."""
+    omits_frozen: bool = False
+    """Whether the task is submitted so that its demands cover only the tensors that training changes."""
+    fits_only_without_frozen: bool = False
+    """Whether that is what its checkpoints need to be demanded."""
 
     @property
     def assurance(self) -> Assurance:
@@ -79,6 +88,8 @@ class Guarantee:
             sentences.append(self._describe_wait())
         elif self.pool.verifiers:
             sentences.append("The task does not wait if this pool shrinks before the draw; the figures are then lower.")
+        if self.omits_frozen:
+            sentences.append(FROZEN_CONDITION)
         return sentences
 
     @property
@@ -93,9 +104,15 @@ class Guarantee:
         if is_narrow(self.pool):
             warnings.append(f"Under half of all verifier stake can audit this task.{self._advise(self.pool)}")
         if not self.can_demand_states:
+            remedy = "Train a smaller state, such as an adapter."
+            if self.fits_only_without_frozen:
+                remedy = (
+                    "A public, exact task can leave its frozen weights out of a demand, if the network, a solver and "
+                    f"enough verifiers have runtime version {tasks.FROZEN_SINCE}."
+                )
             warnings.append(
                 "This task's checkpoints are too large to be demanded on this network. A solver can withhold them and "
-                "the model, and is then paid without an audit. Train a smaller state, such as an adapter."
+                f"the model, and is then paid without an audit. {remedy}"
             )
         if self.undeclared:
             warnings.append(
@@ -223,6 +240,8 @@ def compute_guarantee(
         allowlist_risk=allowlist_risk,
         wait_seconds=drawn.wait_blocks * slot_milliseconds // 1000 if drawn else 0,
         asks_lapse=pools.asks_lapse,
+        omits_frozen=pools.omits_frozen,
+        fits_only_without_frozen=pools.fits_only_without_frozen,
     )
 
 
@@ -245,6 +264,8 @@ def find_weakest(guarantees: Sequence[Guarantee]) -> Guarantee:
     return replace(
         narrowest,
         can_demand_states=all(guarantee.can_demand_states for guarantee in guarantees),
+        omits_frozen=any(guarantee.omits_frozen for guarantee in guarantees),
+        fits_only_without_frozen=all(guarantee.fits_only_without_frozen for guarantee in guarantees),
         requirements=requirements,
         honest_detection=min(guarantee.honest_detection for guarantee in guarantees),
         loss=min(guarantee.loss for guarantee in guarantees),
@@ -279,22 +300,27 @@ def summarize_guarantees(guarantees: Sequence[Guarantee], full_option: str, is_o
     weakest = find_weakest(guarantees)
     if is_own_chain and (weakest.warnings or weakest.honest_detection < PARTS):
         return [f"Warning: {warning}" for warning in weakest.warnings]
+    conditions = [FROZEN_CONDITION] if weakest.omits_frozen and not is_own_chain else []
     if weakest.pool is None or weakest.warnings:
         pool = [describe_pool(weakest.pool, weakest.spec, weakest.estimate)] if weakest.pool else []
-        return [*pool, weakest.assurance.text, *(f"Warning: {warning}" for warning in weakest.warnings)]
+        return [*pool, weakest.assurance.text, *conditions, *(f"Warning: {warning}" for warning in weakest.warnings)]
 
     is_tolerant = weakest.spec.mode == tasks.TOLERANT
     fault = "beyond the tolerance" if is_tolerant else "false"
     blind_spot = ", but no tampering within the tolerance" if is_tolerant else ""
     if weakest.honest_detection == PARTS:
-        return [f"The work is checked in full: honest verifiers catch any segment that is {fault}{blind_spot}."]
+        return [
+            f"The work is checked in full: honest verifiers catch any segment that is {fault}{blind_spot}.",
+            *conditions,
+        ]
     chance = show_percent(weakest.honest_detection)
     if any(guarantee.honest_detection > weakest.honest_detection for guarantee in guarantees):
         chance += " or more"
     advice = "" if is_tolerant or weakest.level == tasks.FULL else f"; {full_option} has every segment checked"
     return [
         f"The work is spot-checked: if one segment of it is {fault}, honest verifiers catch that with probability "
-        f"{chance}{blind_spot}{advice}."
+        f"{chance}{blind_spot}{advice}.",
+        *conditions,
     ]
 
 

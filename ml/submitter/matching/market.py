@@ -97,6 +97,8 @@ def find_needs(
 ) -> Needs:
     """Return a submission's requirements, and how many workers meet them."""
     program_version, footprint = _find_version_and_footprint(client, bundle, spec, options)
+    if pools.omits_frozen:
+        program_version = max(program_version, tasks.FROZEN_SINCE)
     # Any option concerns the solver, but only a full audit concerns the verifiers.
     solver_version = program_version if options == NO_OPTIONS else max(program_version, tasks.OPTIONS_SINCE)
     verifier_version = solver_version if options.full_audit else program_version
@@ -123,6 +125,15 @@ def find_needs(
         min_speed=_in_gflops(options.minimum_speed, block),
         guarantee=guarantee,
     )
+
+
+def has_workers_for_frozen(
+    client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, options: Options, pools: Pools
+) -> bool:
+    """Return whether enough workers could take a task whose demands leave its frozen tensors out."""
+    lock = compute_reservation(estimate, reserves_for(client, bundle, spec, estimate, options), workers.SOLVER)
+    resources = measure_footprint(client, bundle, spec, options).of(workers.SOLVER)
+    return pools.has_workers_for_frozen(spec, options, lock, resources)
 
 
 def check_programs(bundle: Bundle) -> tuple[CheckedProgram, CheckedProgram | None]:
@@ -170,13 +181,20 @@ def _find_version_and_footprint(
 
 
 def find_solvers(
-    client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, is_slashable: bool = False
+    client: Client,
+    bundle: Bundle,
+    spec: TaskSpec,
+    estimate: Estimate,
+    is_slashable: bool = False,
+    omits_frozen: bool = False,
 ) -> list[Ask]:
     """Return the asks of the solvers that could be drawn now for a task, which may require a slashable one."""
     options = Options(recompute=wants_recomputation(client, bundle, spec))
     version, footprint = _find_version_and_footprint(client, bundle, spec, options)
     if is_slashable:
         version = max(version, CONSENT_SINCE)
+    if omits_frozen:
+        version = max(version, tasks.FROZEN_SINCE)
     reserves = reserves_for(client, bundle, spec, estimate)
     lock = compute_reservation(estimate, reserves, workers.SOLVER).total
     minimum_bond = client.read(system.PARAMETERS).market.minimum_bond
@@ -195,7 +213,7 @@ def find_solvers(
     ]
 
 
-def find_value(client: Client, spec: TaskSpec, estimate: Estimate, wanted: int) -> int:
+def find_value(client: Client, spec: TaskSpec, estimate: Estimate, wanted: int, omits_frozen: bool = False) -> int:
     """Return a task's `Options.value`: what a refuted proof costs its submitter, not the user's ``--value``.
 
     It is as much of ``wanted`` as half of the task's solvers would stake for, each with a quarter of its free bond. It
@@ -203,7 +221,7 @@ def find_value(client: Client, spec: TaskSpec, estimate: Estimate, wanted: int) 
     """
     if not wanted or client.read(system.RUNTIME_VERSION) < tasks.OPTIONS_SINCE:
         return 0
-    supporting = find_supporting(client, workers.SOLVER, tasks.OPTIONS_SINCE)
+    supporting = find_supporting(client, workers.SOLVER, tasks.FROZEN_SINCE if omits_frozen else tasks.OPTIONS_SINCE)
     terms = dict(client.items(workers.TERMS))
     spare_stakes = []
     for key, worker in client.items(workers.WORKERS):

@@ -67,8 +67,9 @@ def _find_pool(state: State, task_id: bytes, task: tasks.Task) -> tasks.Pool | N
     if task.spec.init_program:
         init_program = tasks.PROGRAMS.get(state, task.spec.init_program) or b""
     submission = (encode(task.spec), program, init_program)
+    omits_frozen = tasks.FROZEN.get(state, task_id) is not None
     try:
-        drawn = pool_as_of(state, submission, tasks.options_of(state, task_id), task.submitter, allowlist)
+        drawn = pool_as_of(state, submission, tasks.options_of(state, task_id), task.submitter, allowlist, omits_frozen)
     except DispatchError:  # since a change of the parameters, such a task could not be submitted
         return None
     return None if drawn is None else drawn.pool

@@ -6,6 +6,7 @@ stake may be in a task's pool, and then weighs the more, the narrower the pool i
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Collection, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING
@@ -16,6 +17,7 @@ from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Options, TaskSpec
+from solvent.runtime.pallets.tasks.frozen import list_changing_sizes, locate_frozen
 from solvent.runtime.pallets.tasks.pricing import count_audited
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import Reservation
@@ -59,10 +61,19 @@ class Pools:
         self.market: MarketParameters = client.read(system.PARAMETERS).market
         self.allowlist = allowlist
         self.may_split = worker_snapshot.may_split
+        self.omits_frozen = False
+        """Whether the task's demands leave its frozen tensors out, which older workers cannot do."""
         self._programs = bundle.record.train, bundle.record.init
         self._submitter = worker_snapshot.submitter or None
         self._state = build_state(client, worker_snapshot)
         self._estimates: dict[tuple[int, int, int, Options], tasks.PoolEstimate | None] = {}
+
+    def omitting_frozen(self) -> Pools:
+        """Return the pools of the same bundle if its demands leave the frozen tensors out."""
+        pools = copy.copy(self)
+        pools.omits_frozen = True
+        pools._estimates = {}
+        return pools
 
     def estimate(self, spec: TaskSpec, options: Options) -> tasks.PoolEstimate | None:
         """Return the verifiers that could be drawn; None before runtime version 4, whose draws can be steered."""
@@ -72,7 +83,9 @@ class Pools:
         key = spec.price_limit, spec.checkpoint_interval, count_audited(spec, self.market, options), options
         if key not in self._estimates:
             submission = encode(spec), *self._programs
-            self._estimates[key] = pool_as_of(self._state, submission, options, self._submitter, self.allowlist)
+            self._estimates[key] = pool_as_of(
+                self._state, submission, options, self._submitter, self.allowlist, self.omits_frozen
+            )
         return self._estimates[key]
 
     def catch_chance(self, spec: TaskSpec, options: Options, stake: int | None = None, chosen: bool = False) -> int:
@@ -95,9 +108,24 @@ class Pools:
         draws = spec.verifiers if options.full_audit else min(spec.verifiers, pool.verifiers)
         return compute_catch_chance(estimate.bonds, stake, bad_stake, draws, self._smallest_bond)
 
-    @cached_property
+    @property
     def can_demand_states(self) -> bool:
         """Whether a withheld checkpoint is small enough to be demanded. Only networks with holders refuse others."""
+        return self.fits_only_without_frozen if self.omits_frozen else self._fits_whole
+
+    @cached_property
+    def fits_only_without_frozen(self) -> bool:
+        """Whether a checkpoint is too large for a placement, and the tensors that training changes are not."""
+        if self._fits_whole:
+            return False
+        training, init = self._programs
+        program = check_bytes(training)
+        frozen = locate_frozen(program, check_bytes(init) if init else None)
+        has_frozen = any(index is not None for index in frozen)
+        return has_frozen and blobs.fits_placement(blobs.parameters(self._state), list_changing_sizes(program, frozen))
+
+    @cached_property
+    def _fits_whole(self) -> bool:
         training, _ = self._programs
         program = check_bytes(training)
         sizes = [kind.bytes for _, _, kind in program.state] if self.allowlist is None else sealed_sizes(program)
@@ -154,7 +182,7 @@ class Pools:
         """
         if self.rules < consent.CONSENT_SINCE:
             return False
-        if options != NO_OPTIONS:  # the chain excludes them anyway
+        if options != NO_OPTIONS or self.omits_frozen:  # the chain excludes them anyway
             return True
         has_undeclared = False
         for account in workers.ROSTER.get(self._state, workers.SOLVER) or ():
@@ -165,6 +193,35 @@ class Pools:
             elif self._could_train(account, spec, lock, needed):
                 return True
         return not has_undeclared
+
+    def has_workers_for_frozen(
+        self, spec: TaskSpec, options: Options, lock: Reservation, needed: workers.Limits
+    ) -> bool:
+        """Return whether a solver and enough other verifiers could take a task that `omits_frozen`, at the latest once
+        their other jobs are done."""
+        drawn = self.estimate(spec, options)
+        if drawn is None:
+            return False
+        verifiers = drawn.pool.verifiers + drawn.pool.excluded_for(tasks.Reason.BUSY).verifiers
+        for account in workers.roster(self._state, workers.SOLVER):
+            if account == self._submitter or not self._knows_frozen(account, workers.SOLVER):
+                continue
+            other_verifiers = verifiers - self._knows_frozen(account, workers.VERIFIER)  # it cannot audit itself
+            if other_verifiers < spec.verifiers or not self._accepts_options(account, options):
+                continue
+            if self._could_train(account, spec, lock, needed):
+                return True
+        return False
+
+    def _knows_frozen(self, account: bytes, role: str) -> bool:
+        declaration = workers.KNOWLEDGE.get(self._state, (account, role))
+        return declaration is not None and declaration.rules >= tasks.FROZEN_SINCE
+
+    def _accepts_options(self, solver: bytes, options: Options) -> bool:
+        """Return whether a solver's terms allow a task's challenge window and minimum speed."""
+        terms = workers.TERMS.get(self._state, (solver, workers.SOLVER))
+        longest_window, speed = (terms.longest_window, terms.speed) if terms else (0, 0)
+        return options.challenge_blocks <= longest_window and options.minimum_speed <= speed
 
     def _could_train(self, account: bytes, spec: TaskSpec, lock: Reservation, needed: workers.Limits) -> bool:
         """Return whether a solver could take a task, at the latest once its other jobs are done."""

@@ -32,10 +32,12 @@ from solvent.ml.submitter.tasks.private_tasks import has_kept_keys, lacks_newest
 from solvent.ml.submitter.tasks.results import End, fetch_end, keep_end, kept_folder, read_layout
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.checkpoints.partial_checkpoints import pack_listing
 from solvent.ml.training.hashing import get_root, tensor_content
 from solvent.ml.training.tensors import ArtifactError, Layout
 from solvent.ml.workers.audit import withheld_checkpoints
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
+from solvent.ml.workers.inputs.frozen_tensors import read_placed_layout
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.service.session import CallFailed, Session, read_options
 from solvent.ml.workers.telemetry.event_log import EventLog
@@ -208,7 +210,9 @@ class Delivery:
         try:
             with limit_downloads(self._choose_timeout(task, board)):
                 if can_read:
-                    state = withheld_checkpoints.fetch_placed(self._session, task_id, proof, segment, layout)
+                    # Frozen tensors that are not placed are only listed, as in a solver's file, and are found below.
+                    session = self._session
+                    state = withheld_checkpoints.fetch_placed(session, task_id, proof, segment, layout, pack_listing)
                     if state:
                         keep_end(task_id, end.root, state)
                 self._fetch_with_keys(task_id, end)
@@ -217,7 +221,8 @@ class Delivery:
         except SolventError as error:
             if is_transient(error) and not isinstance(error, BlobFailed):  # others can keep a node too busy to fetch
                 raise
-            missing = StateMissing(segment, str(error), size=withheld_checkpoints.size_of(layout))
+            size = withheld_checkpoints.size_of(read_placed_layout(self._client, task_id, layout))
+            missing = StateMissing(segment, str(error), size=size)
             missing.waited = time.monotonic() - began
             raise missing from None
 

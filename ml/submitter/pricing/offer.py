@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 from solvent.client import Client
@@ -10,7 +12,13 @@ from solvent.ml.submitter.inputs.base_models import choose_reference
 from solvent.ml.submitter.inputs.continued_format import mark_if_outdated
 from solvent.ml.submitter.inputs.start_state import choose_start
 from solvent.ml.submitter.matching.detection_guarantee import Guarantee
-from solvent.ml.submitter.matching.market import Needs, find_int8_saving, find_needs, wants_recomputation
+from solvent.ml.submitter.matching.market import (
+    Needs,
+    find_int8_saving,
+    find_needs,
+    has_workers_for_frozen,
+    wants_recomputation,
+)
 from solvent.ml.submitter.matching.verifier_pools import Pools
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, take_worker_snapshot
 from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest_audit, list_alternatives, split_audit
@@ -94,6 +102,24 @@ def offer_with_options(
 ) -> Offer:
     """Size a task's audits and its solver's stake for the workers of a ``worker_snapshot``, and price it."""
     pools = _build_pools(client, bundle, request, worker_snapshot)
+    return _prefer_demandable(client, spec, pools, partial(_offer_for_pools, client, bundle, spec, options, request))
+
+
+def _prefer_demandable(client: Client, spec: TaskSpec, pools: Pools, build_offer: Callable[[Pools], Offer]) -> Offer:
+    """Return an offer whose demands leave the frozen tensors out, if its states fit a placement only then, and it would
+    not wait for newer workers. Otherwise return the ordinary one."""
+    is_possible = pools.rules >= tasks.FROZEN_SINCE and spec.mode == tasks.EXACT and pools.allowlist is None
+    if is_possible and pools.fits_only_without_frozen:
+        narrower = pools.omitting_frozen()
+        offer = build_offer(narrower)
+        if has_workers_for_frozen(client, offer.bundle, offer.spec, offer.estimate, offer.options, narrower):
+            return offer
+    return build_offer(pools)
+
+
+def _offer_for_pools(
+    client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, pools: Pools
+) -> Offer:
     if not covers_proxies(request):
         return _size_offer(client, bundle, spec, options, request, pools, for_proxies=False)
     offer = _size_offer(client, bundle, spec, options, request, pools, for_proxies=True)
@@ -140,9 +166,11 @@ def offer_as_is(
 ) -> Offer:
     """Price a spec that must not change, for the workers of a ``worker_snapshot``."""
     estimate = price(client, bundle, spec, options)
-    pools = _build_pools(client, bundle, request, worker_snapshot)
-    needs = find_needs(client, bundle, spec, estimate, options, pools)
-    return Offer(bundle, spec, estimate, needs)
+
+    def build_offer(pools: Pools) -> Offer:
+        return Offer(bundle, spec, estimate, find_needs(client, bundle, spec, estimate, options, pools))
+
+    return _prefer_demandable(client, spec, _build_pools(client, bundle, request, worker_snapshot), build_offer)
 
 
 def _build_pools(client: Client, bundle: Bundle, request: Request, worker_snapshot: WorkerSnapshot) -> Pools:
