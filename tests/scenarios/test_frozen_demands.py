@@ -42,6 +42,7 @@ from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.solving.training import initial_state
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks, workers
 from tests.scenarios.frozen_task import FOR_SOME, SOURCE, enrol_solver, submit_offer, with_small_placements
+from tests.scenarios.holder_markets import market_with_holders
 from tests.scenarios.hub_tasks import FILE, ask
 from tests.scenarios.market import SUBMITTER, Market
 from tests.support.chain import account, secret_key_of
@@ -319,4 +320,24 @@ def test_a_base_by_reference_reaches_neither_the_node_nor_a_placement(
     assert market.chain.read(tasks.OPTIONS, task_id).base_url
     assert list_placed(market, task_id).keys() == {1, 2, 3}
     assert bundle.start_roots[FROZEN] not in market.chain.blobs
+    assert not market.run_until(task_id, "settled").slashes
+
+
+@pytest.mark.thorough
+def test_a_private_state_is_placed_and_read_whole_whatever_a_node_calls_frozen(
+    bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise two tensors could share a keystream, or an honest state be rejected with some of its plaintext."""
+    market = market_with_holders(market)
+    solver = market.solver("//Solver1")
+    task_id = submit_offer(market, bundle, replace(REQUEST, readers=FOR_SOME))
+    task = market.run_until(task_id, "proved")
+    del market.chain.blobs[market.chain.read(proofs.PROOFS, task_id).manifest]
+    layout = solver.inputs_of(task_id, task).layout
+    claimed = tuple(bundle.start_roots[name] if name == FROZEN else b"" for name in sorted(layout))
+    read = market.chain.read
+    monkeypatch.setattr(market.chain, "read", lambda item, *key: claimed if item is tasks.FROZEN else read(item, *key))
+
+    market.run(lambda: is_in_window(market, task_id))
+    assert [len(roots) for roots in list_placed(market, task_id).values()] == [len(layout)] * 3
     assert not market.run_until(task_id, "settled").slashes

@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 import secrets
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -33,7 +33,7 @@ from solvent.ml.training.hashing import hash_tensors, list_roots, tensor_content
 from solvent.ml.training.proof import Blobs, checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, layout_of
-from solvent.ml.workers.inputs.frozen_tensors import read_frozen, read_placed_layout
+from solvent.ml.workers.inputs.frozen_tensors import omit_tensors, read_frozen, read_placed_layout
 from solvent.ml.workers.inputs.hosted_data import is_private_file
 from solvent.ml.workers.inputs.private_tasks import blobs_of, find_keys
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
@@ -135,11 +135,13 @@ def fetch_placed(
     if demand is None or _status(session, demand) != blobs.PLACED:
         return None
     key = disputes.DemandKey(task_id, segment)
-    placed_layout = read_placed_layout(session.chain, task_id, layout)
+    sealed: disputes.Sealed | None = session.chain.read(disputes.SEALED, demand.placement)
+    # A private state is placed whole. A node that said otherwise could make it seem forged, and have it published.
+    frozen = read_frozen(session.chain, task_id, layout) if sealed is None else []
+    placed_layout = omit_tensors(layout, frozen)
     seconds = _allow_seconds(placed_layout) if _can_appeal(session, demand.placement) else math.inf
     with limit_downloads(seconds):
-        placed = _fetch_placed(session, demand, placed_layout, key)
-    frozen = read_frozen(session.chain, task_id, layout)
+        placed = _fetch_placed(session, demand, placed_layout, key, sealed)
     _require_registered(placed, frozen, layout, proof, segment)
     if not frozen:
         return placed
@@ -216,9 +218,10 @@ def _status(session: Session, demand: disputes.Demand) -> str:
     return placement.status if placement is not None else ""
 
 
-def _fetch_placed(session: Session, demand: disputes.Demand, layout: Layout, key: disputes.DemandKey) -> Tensors:
+def _fetch_placed(
+    session: Session, demand: disputes.Demand, layout: Layout, key: disputes.DemandKey, sealed: disputes.Sealed | None
+) -> Tensors:
     items = session.chain.read(blobs.ITEMS, demand.placement) or ()
-    sealed: disputes.Sealed | None = session.chain.read(disputes.SEALED, demand.placement)
     secret_key = b"" if sealed is None else find_holders_secret(find_keys(session, key.task), sealed.public)
     state: Tensors = {}
     tensors = zip(items, sorted(layout.items()), strict=True)
@@ -469,16 +472,10 @@ def _place(
     step = checkpoint_steps(spec)[key.segment - 1]
     root = store.roots()[step]
     state = store.load(step, root)
-    roots = list_roots(state)
-    placed_layout = read_placed_layout(session.chain, key.task, layout_of(state))
-    named_roots = zip(sorted(state), roots, strict=True)
-    contents = (
-        (tensor_content(state[name]), tensor_root) for name, tensor_root in named_roots if name in placed_layout
-    )
-    answer = _hand_over(session, shared, key, demand, root, contents, roots)
+    answer = _hand_over(session, shared, key, demand, root, state)
     if not demand.answered:
         session.call("disputes", answer)
-        session.log.event("state_placed", task=key.task.hex(), segment=key.segment, tensors=len(placed_layout))
+        session.log.event("state_placed", task=key.task.hex(), segment=key.segment, tensors=len(state))
 
 
 def _require_own_placement(key: disputes.DemandKey, demand: disputes.Demand) -> None:
@@ -498,18 +495,17 @@ def _hand_over(
     key: disputes.DemandKey,
     demand: disputes.Demand,
     state_root: bytes,
-    contents: Iterable[tuple[bytes, bytes]],
-    roots: tuple[bytes, ...],
+    state: Tensors,
 ) -> disputes.PlaceState | disputes.PlaceSealed:
-    """Upload a state's tensors to the node, and return the answer for the chain.
-
-    :param contents: the bytes and the root of each tensor that is placed.
-    :param roots: the roots of all tensors.
-    """
+    """Upload a state's tensors to the node, and return the answer for the chain."""
+    names = sorted(state)
+    roots = list_roots(state)
     keys = find_keys(session, key.task)
     if not keys:
-        for content, root in contents:
-            shared.put_blob(content, session.secret_key, root)
+        placed_layout = read_placed_layout(session.chain, key.task, layout_of(state))
+        for name, root in zip(names, roots, strict=True):
+            if name in placed_layout:
+                shared.put_blob(tensor_content(state[name]), session.secret_key, root)
         return disputes.PlaceState(key.task, key.segment, roots)
     # Two states under one placement would share a keystream, and the node may know one of them.
     _require_own_placement(key, demand)
@@ -520,6 +516,6 @@ def _hand_over(
     if answered is not None:
         require_proven(session.chain, disputes.SEALED, placement, lambda final: final == answered)
     secret_key = derive_holders_secret(keys) if answered is None else find_holders_secret(keys, answered.public)
-    sealed = (seal_tensor(secret_key, placement, item, content) for item, (content, _) in enumerate(contents))
+    sealed = (seal_tensor(secret_key, placement, item, tensor_content(state[name])) for item, name in enumerate(names))
     stored = tuple(plain.put_blob(tensor, session.secret_key) for tensor in sealed)
     return disputes.PlaceSealed(key.task, key.segment, roots, stored, public_key(secret_key))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from solvent.client import BadAnswer
 from solvent.extrinsics.balance_checks import Reader
 from solvent.formats.state_files import Elsewhere
@@ -26,5 +28,10 @@ def read_frozen(chain: Reader, task_id: bytes, layout: Layout) -> list[Elsewhere
 
 def read_placed_layout(chain: Reader, task_id: bytes, layout: Layout) -> Layout:
     """Return the part of a state's ``layout`` that a demand places."""
-    frozen = {tensor.name for tensor in read_frozen(chain, task_id, layout)}
-    return {name: kind for name, kind in layout.items() if name not in frozen}
+    return omit_tensors(layout, read_frozen(chain, task_id, layout))
+
+
+def omit_tensors(layout: Layout, tensors: Sequence[Elsewhere]) -> Layout:
+    """Return a layout without these tensors."""
+    names = {tensor.name for tensor in tensors}
+    return {name: kind for name, kind in layout.items() if name not in names}
