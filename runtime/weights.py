@@ -176,7 +176,7 @@ CALLS = {
     "tasks.name": 400_000,
     "tasks.place_data": 1_200_000,
     "tasks.program.byte": 2,
-    "tasks.program.tensor": 12_000,
+    "tasks.program.tensor": 15_000,
     "tasks.schedule.node": 17_000,
     "tasks.schedule.softmax": 650_000,
     "tasks.submit": 3_800_000,

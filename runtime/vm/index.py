@@ -14,7 +14,6 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import accumulate
-from struct import Struct, pack
 from typing import Any, Protocol, TypeVar
 
 from solvent.runtime.codec import Record, decode, encode
@@ -24,7 +23,7 @@ from solvent.runtime.vm.program import Input, Named, Node
 from solvent.runtime.vm.types import TensorType
 
 T = TypeVar("T")
-_WORD = Struct("<I")
+WORD_BYTES = 4
 
 
 class ProgramView(Protocol):
@@ -93,7 +92,7 @@ def build_index(checked: CheckedProgram) -> bytes:
     type_offsets = {}
     for kind in dict.fromkeys(checked.values):
         encoded = encode(kind)
-        type_offsets[kind] = len(types)
+        type_offsets[kind] = _write_word(len(types))
         types.append(len(encoded))
         types += encoded
 
@@ -104,14 +103,15 @@ def build_index(checked: CheckedProgram) -> bytes:
         (*checked.node_starts, len(checked.values)),
         [value for _, value, _ in checked.start_state],
         [checked.start_index.get(value, 0) for value in range(len(program.inputs))],
-        list(map(type_offsets.__getitem__, checked.values)),
     )
-    return b"".join([*(pack(f"<{len(table)}I", *table) for table in tables), types])
+    words = [_write_word(number) for table in tables for number in table]
+    words += [type_offsets[kind] for kind in checked.values]
+    return b"".join(words) + types
 
 
 def measure_index(summary: Summary) -> int:
     """Return the bytes of a program's index."""
-    return _WORD.size * sum(_list_table_lengths(summary)) + summary.type_bytes
+    return WORD_BYTES * sum(_list_table_lengths(summary)) + summary.type_bytes
 
 
 def _list_table_lengths(summary: Summary) -> tuple[int, ...]:
@@ -136,8 +136,8 @@ class IndexedProgram:
         rest = memoryview(index)
         tables = []
         for length in _list_table_lengths(summary):
-            tables.append(_read_words(rest[: _WORD.size * length]))
-            rest = rest[_WORD.size * length :]
+            tables.append(_read_words(rest[: WORD_BYTES * length]))
+            rest = rest[WORD_BYTES * length :]
         input_offsets, node_offsets, state_offsets, node_starts, start_values, start_index, type_offsets = tables
         self._node_starts = node_starts
         self._start_values = start_values
@@ -212,8 +212,16 @@ class _Table(Sequence[T]):
         return self.read(self._places[place])
 
 
+def _write_word(number: int) -> bytes:
+    return number.to_bytes(WORD_BYTES, "little")
+
+
 def _read_words(table: memoryview) -> _Table[int]:
-    return _Table(len(table) // _WORD.size, lambda place: _WORD.unpack_from(table, _WORD.size * place)[0])
+    def read(place: int) -> int:
+        start = WORD_BYTES * place
+        return int.from_bytes(table[start : start + WORD_BYTES], "little")
+
+    return _Table(len(table) // WORD_BYTES, read)
 
 
 def _read_records(data: bytes | memoryview, offsets: _Table[int], kind: type[T]) -> _Table[T]:
