@@ -336,8 +336,11 @@ def test_a_private_state_is_placed_and_read_whole_whatever_a_node_calls_frozen(
     layout = solver.inputs_of(task_id, task).layout
     claimed = tuple(bundle.start_roots[name] if name == FROZEN else b"" for name in sorted(layout))
     read = market.chain.read
-    monkeypatch.setattr(market.chain, "read", lambda item, *key: claimed if item is tasks.FROZEN else read(item, *key))
 
+    def read_falsely(descriptor: Any, *key: Any, **options: Any) -> Any:
+        return claimed if descriptor is tasks.FROZEN else read(descriptor, *key, **options)
+
+    monkeypatch.setattr(market.chain, "read", read_falsely)
     market.run(lambda: is_in_window(market, task_id))
     assert [len(roots) for roots in list_placed(market, task_id).values()] == [len(layout)] * 3
     assert not market.run_until(task_id, "settled").slashes
