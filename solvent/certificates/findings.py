@@ -30,12 +30,12 @@ from solvent.certificates.steps import UpdateEnds, count_updates, show_sizes, sh
 from solvent.certificates.weights import Weights, is_partly_local
 from solvent.formats.four_bit import describe_quantization
 from solvent.formats.model_format import ADAPTER_FILE, PLAIN
+from solvent.formats.program_interface import decode_interface
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.storage import RETENTION
-from solvent.runtime.vm.check import decode_program
 
 LACKING = {
     "record": "a permanent settlement record (runtime versions 1 and 2 store none)",
@@ -328,7 +328,7 @@ def _check_omitted(certified: Certified, omitted: Set[str]) -> Iterator[str]:
     roots = {task.spec.program for task in certified.lineage.values()}
     changed: set[str] = set()
     for root in roots & certified.programs.keys():
-        program = decode_program(certified.programs[root])
+        program = decode_interface(certified.programs[root])
         read = {source.name: value for value, source in enumerate(program.inputs) if source.kind == "state"}
         changed.update(output.name for output in program.state if read.get(output.name) != output.value)
     if lost := sorted(omitted & changed):
@@ -454,7 +454,7 @@ def list_partly_traced(certified: Certified) -> list[SettledTask]:
     @cache  # thousands of tasks may share a few large programs
     def count_read(root: bytes) -> int | None:
         init = certified.programs.get(root)
-        return None if init is None else sum(source.kind == "state" for source in decode_program(init).inputs)
+        return None if init is None else sum(source.kind == "state" for source in decode_interface(init).inputs)
 
     return [
         task

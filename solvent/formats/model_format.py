@@ -16,6 +16,7 @@ from dataclasses import asdict, dataclass, field
 from functools import cache
 from typing import Any, TypeVar
 
+from solvent.formats.program_interface import decode_interface
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import MAX_NAME, decode_program
@@ -230,7 +231,8 @@ def read_format(init: bytes) -> ModelFormat | None:
 
 
 def _read_encoded(init: bytes) -> str:
-    names = [metric.name for metric in decode_program(init).metrics if metric.name.startswith(PREFIX)] if init else []
+    metrics = decode_interface(init).metrics if init else ()
+    names = [metric.name for metric in metrics if metric.name.startswith(PREFIX)]
     return "".join(name[len(PREFIX) + DIGITS :] for name in names)
 
 
