@@ -60,10 +60,6 @@ DEEP_DISTINCT = MAX_NODES // 2
 longer than the costliest within those. A block of a preset chain admits fewer."""
 
 
-class TooCostly(NotChecked):
-    """A program has too many distinct nodes to be checked in the time that a reader is promised."""
-
-
 class ProgramBudget:
     """The time for checking programs that are not about to run, by the runtime's weights. Mutable.
 
@@ -79,10 +75,7 @@ class ProgramBudget:
         if most > self._nanoseconds and len(data) <= MAX_EXACT_PROGRAM_BYTES:  # a longer one fails at once
             return None
         self._nanoseconds -= most  # a check that fails has taken time too
-        try:
-            checked = check_untrusted(data)
-        except TooCostly:
-            return None
+        checked = check_untrusted(data)
         self._nanoseconds += most - tasks.check_weight(len(data), checked.distinct_nodes)
         return checked
 
@@ -91,7 +84,7 @@ def verify_tasks(evidence: Evidence, budget: ProgramBudget | None = None) -> Cer
     """Do as `verify_evidence` for a stranger's evidence, whose tasks must be ones that its chain can have settled.
 
     :raises InvalidCertificate: A proof is invalid, or a record is malformed or out of bounds.
-    :raises NotChecked: A program may be that of a later runtime.
+    :raises NotChecked: A program may be that of a later runtime, or is too costly to check.
     """
     try:
         certified = verify_evidence(evidence)
@@ -249,12 +242,12 @@ def check_untrusted(data: bytes) -> CheckedProgram:
     """Check a certificate's program in bounded time.
 
     :raises ProgramError: It is invalid.
-    :raises NotChecked: It may be that of a later runtime, or is `TooCostly`.
+    :raises NotChecked: It may be that of a later runtime, or has too many distinct nodes.
     """
     try:
         return check_bytes(data, _limit_distinct(data))
     except TooManyDistinct:
-        raise TooCostly(f"a deep program has more than {DEEP_DISTINCT:,} distinct nodes, too many to check") from None
+        raise NotChecked(f"a deep program has more than {DEEP_DISTINCT:,} distinct nodes, too many to check") from None
     except ProgramError:
         program = decode_program(data)
         has_known_inputs = all(source.kind in INPUT_KINDS for source in program.inputs)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 from pathlib import Path
 
@@ -11,9 +12,11 @@ from solvent.bench.market.harness.tasks import START, TOLERANCE, TRAINING, TaskT
 from solvent.certificates import InvalidCertificate, NotChecked, verify_folder
 from solvent.certificates.evidence import show_hash
 from solvent.certificates.statement import CERTIFICATE_FILE, DEEP_PREDICATE_TYPE, POOL_PREDICATE_TYPE, encode_statement
-from solvent.certificates.validation import DEEP_DISTINCT, ProgramBudget, validate_programs
+from solvent.certificates.validation import DEEP_DISTINCT, ProgramBudget
+from solvent.formats.program_interface import decode_interface
 from solvent.formats.state_files import MAX_LISTING_BYTES, Elsewhere, Listing
 from solvent.runtime.codec import encode, replace
+from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.vm.check import MAX_INPUTS, MAX_NAME
 from solvent.runtime.vm.operator_base import MAX_RANK
@@ -135,11 +138,17 @@ def test_the_budget_suffices_for_the_longest_program() -> None:
 
 
 @pytest.mark.thorough
-def test_a_program_with_too_many_distinct_nodes_is_not_replayed_and_accuses_nobody(chain: OwnChain) -> None:
+def test_a_program_with_too_many_distinct_nodes_is_not_checked_and_accuses_nobody(chain: OwnChain) -> None:
     add_ancestors(chain, [lengthen_init(MAX_NODES, distinct=DEEP_DISTINCT)])
-    certified = verify_folder(chain.folder, chain.publish()).certified
     with pytest.raises(NotChecked, match="more than 8,192 distinct nodes"):
-        validate_programs(certified, certified.lineage.values())
+        verify_folder(chain.folder, chain.publish())
+
+
+def test_decoding_an_interface_leaves_the_garbage_collector_on() -> None:
+    assert decode_interface(encode(TRAINING)) == replace(TRAINING, nodes=())
+    with pytest.raises(ProgramError, match="not a program"):
+        decode_interface(encode(replace(TRAINING, nodes=(0,))))
+    assert gc.isenabled()
 
 
 def test_a_listing_has_room_for_the_most_tensors() -> None:
