@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from solvent.bench.weights import fat_task as fat
-from solvent.runtime.codec import encode, replace
+from solvent.runtime.codec import decode, encode, replace
+from solvent.runtime.commitments import state_tree
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.programs import count_weighed_bytes
 from solvent.runtime.vm.blocks import VISITS_PER_SOFTMAX
@@ -134,7 +135,7 @@ def _around(body: list[Node], loss: int) -> Program:
     return Program(1, inputs, tuple(body), (Named("w", 0),), (Named("loss", loss),))
 
 
-def submissions(small: Program) -> Iterator[tuple[str, str, int, tasks.SubmitCounted]]:
+def submissions(small: Program) -> Iterator[tuple[str, str, int, tasks.SubmitCounted | tasks.SubmitWithFrozen]]:
     """Yield each submission's name, the weight entry that grows with it, its number of those units, and the call."""
     counted = _counted(small, fat.init_program())
     yield "tasks.submit", "tasks.submit.node", counted.distinct_nodes, counted
@@ -151,6 +152,20 @@ def submissions(small: Program) -> Iterator[tuple[str, str, int, tasks.SubmitCou
     ):
         counted = _counted(*programs)
         yield f"tasks.submit.{name}", "tasks.submit.byte", _count_bytes(counted), counted
+    frozen = _with_frozen()
+    yield "tasks.submit.frozen", "tasks.submit.byte", _count_bytes(frozen.submission), frozen
+
+
+def _with_frozen() -> tasks.SubmitWithFrozen:
+    """Return the submission that pays least for each frozen tensor: all but one are the same tensor of the start."""
+    program, _ = of_tensors()
+    source = program.inputs[0]
+    tied = tuple(Named(tensor.name, int(number == 0)) for number, tensor in enumerate(program.state))
+    counted = _counted(program, Program(1, (source,), (Node("fill", (0,), ()),), tied, ()))
+    start = state_tree([(source.name, source.dtype, source.shape, fat.SECRET)]).root
+    spec: tasks.TaskSpec = replace(decode(counted.submission.spec, tasks.TaskSpec), start=start)
+    submission = replace(counted.submission, spec=encode(spec), start=(fat.SECRET,))
+    return tasks.SubmitWithFrozen(replace(counted, submission=submission), tasks.NO_OPTIONS, tasks.NO_REQUIREMENTS)
 
 
 def _count_bytes(counted: tasks.SubmitCounted) -> int:
