@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Container, Sequence
 from dataclasses import dataclass
-from functools import reduce
+from functools import cached_property, reduce
 
 from solvent.formats.four_bit import find_codes
 from solvent.ml.capture.graph.fusion import BROADCASTING, Draft, FusedKernel, Operand, fuse
@@ -248,7 +248,7 @@ class Builder:
         """Return whether a tensor is known to hold only 0 and 1."""
         return ref.value in self._bools
 
-    @property
+    @cached_property
     def key(self) -> Ref:
         """The Philox key. Raises `Refused` where the program has none."""
         for value, source in enumerate(self.inputs):
