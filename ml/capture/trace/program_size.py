@@ -15,8 +15,9 @@ from solvent.ml.capture.user_step.unrolling import SequenceLoop, unrolling
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import tasks
-from solvent.runtime.parameters import PARTS, TESTNET
-from solvent.runtime.vm.check import MAX_INPUTS
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.parameters import DEV, PARTS, TESTNET
+from solvent.runtime.vm.check import DEEP, MAX_INPUTS
 from solvent.runtime.vm.program import (
     MAX_EXACT_INPUTS,
     MAX_EXACT_NODES,
@@ -65,7 +66,7 @@ class _Size(NamedTuple):
         start_tensors = sum(source.kind == "state" for source in init.inputs) if init else 0
         submission = tasks.Submit(b"", encoded[0], b"".join(encoded[1:]), (bytes(32),) * start_tensors)
         length = len(encode(submission))
-        call_weight = tasks.weigh_submission(submission, sum(map(_count_kinds, programs)))
+        call_weight = tasks.weigh_submission(submission, sum(map(_count_distinct, programs)))
         return cls(
             nodes=max(len(program.nodes) for program in programs),
             inputs=max(len(program.inputs) for program in programs),
@@ -80,10 +81,9 @@ class _Size(NamedTuple):
     def minus(self, other: _Size) -> _Size:
         return self.plus(other, -1)
 
-    @property
-    def share(self) -> float:
-        """The size as a share of the limit that it reaches first."""
-        return max(amount / limit for amount, limit in zip(self, _get_limits(), strict=True))
+    def share_of(self, limits: _Size) -> float:
+        """Return the size as a share of the limit that it reaches first."""
+        return max(amount / limit for amount, limit in zip(self, limits, strict=True))
 
     def describe_excess(self) -> str:
         """Describe the limit that is exceeded; empty if none is.
@@ -110,25 +110,38 @@ _TRAINED_TENSOR = _Size(nodes=8, inputs=3, bytes=1000, weight=250_000, length=16
 """About what Adam, accumulation and the initialization add for each tensor that has a gradient."""
 
 
-def _get_limits() -> _Size:
-    block = TESTNET.block  # no preset has larger ones
-    return _Size(
-        nodes=MAX_EXACT_NODES,
-        inputs=MAX_EXACT_INPUTS,
-        bytes=MAX_EXACT_PROGRAM_BYTES,
-        weight=block.weight_limit * block.normal_share // PARTS,
-        length=block.length_limit * block.normal_share // PARTS,
-    )
+def _get_limits(allows_deep: bool = True) -> _Size:
+    """Return the limits of the presets or, unless it ``allows_deep``, the smallest before runtime version 7."""
+    block = TESTNET.block if allows_deep else DEV.block
+    weight = block.weight_limit * block.normal_share // PARTS
+    length = block.length_limit * block.normal_share // PARTS
+    if allows_deep:
+        return _Size(MAX_EXACT_NODES, MAX_EXACT_INPUTS, MAX_EXACT_PROGRAM_BYTES, weight, length)
+    return _Size(MAX_NODES, MAX_INPUTS, MAX_PROGRAM_BYTES, weight, length)
 
 
-def _count_kinds(program: Program) -> int:
-    """Return a lower bound on the distinct nodes. Their number needs a check, which a program may be too large for."""
-    return len({(node.op, node.attributes) for node in program.nodes})
+def _count_distinct(program: Program) -> int:
+    """Return the distinct nodes. If the checker refuses the program, as it does a too large one, a lower bound."""
+    try:
+        return check_bytes(encode(program)).distinct_nodes
+    except ProgramError:
+        return len({(node.op, node.attributes) for node in program.nodes})
 
 
-def _find_fitting(size_at: Callable[[int], _Size], refused: int) -> int:
+def _find_fitting(size_at: Callable[[int], _Size], refused: int, allows_deep: bool = True) -> int:
     """Return the largest number below ``refused`` whose size leaves the `HEADROOM`; 0 if there is none."""
-    return bisect_right(range(1, refused), 1 - HEADROOM, key=lambda number: size_at(number).share)
+    limits = _get_limits(allows_deep)
+    return bisect_right(range(1, refused), 1 - HEADROOM, key=lambda number: size_at(number).share_of(limits))
+
+
+def _describe_fitting_length(size_at: Callable[[int], _Size], refused: int) -> str:
+    """Say which length fits, also on a chain that takes no deep programs; empty if none does."""
+    fitting = _find_fitting(size_at, refused)
+    if not fitting:
+        return ""
+    shallow = _find_fitting(size_at, fitting + 1, allows_deep=False)
+    earlier = f" ({shallow or 'none'} before runtime version {DEEP.since})" if shallow < fitting else ""
+    return f"Sequences of about {fitting:,} steps would fit{earlier}"
 
 
 class Shortened(NamedTuple):
@@ -151,7 +164,7 @@ def validate_size(
     excess = size.describe_excess()
     if not excess:
         return
-    remedies = [_advise_length(size, shorten()), _advise_layers(size, _count_kinds(program))]
+    remedies = [_advise_length(size, shorten()), _advise_layers(size, _count_distinct(program))]
     remedy = " ".join(filter(None, remedies)) or "Use fewer layers, or shorter sequences."
     raise ProgramTooLarge(
         f"the step's program has {excess}. It repeats each layer, and each step of a recurrent layer, a CTC loss or a "
@@ -167,11 +180,9 @@ def _advise_length(size: _Size, shortened: Shortened | None) -> str:
     if short.nodes >= size.nodes:
         return ""
     growth = size.minus(short)
-    cut = shortened.whole_length - shortened.length
-    fitting = _find_fitting(
-        lambda length: short.plus(growth, (length - shortened.length) / cut), shortened.whole_length
-    )
-    return f"Sequences of about {fitting:,} steps would fit, instead of {shortened.whole_length:,}." if fitting else ""
+    cut, whole = shortened.length, shortened.whole_length
+    advice = _describe_fitting_length(lambda length: short.plus(growth, (length - cut) / (whole - cut)), whole)
+    return advice and f"{advice}, instead of {whole:,}."
 
 
 def _advise_layers(size: _Size, distinct_nodes: int) -> str:
@@ -225,13 +236,14 @@ def validate_loops(build_program: Callable[[], Program]) -> None:
     if not excess:
         return
 
-    gradients = len(short_program.metrics)
-    fitting = _find_fitting(lambda cut: _extrapolate(short, extended, cut).plus(_TRAINED_TENSOR, gradients), longest)
+    def size_at(length: int) -> _Size:
+        return _extrapolate(short, extended, length).plus(_TRAINED_TENSOR, len(short_program.metrics))
+
+    advice = _describe_fitting_length(size_at, longest)
+    remedy = f"{advice}: truncate, split or downsample them" if advice else "Use fewer layers"
     causes = sorted({f"the {loop.kind} over {loop.length:,} steps" for loop in loops if loop.length in dict(extended)})
-    remedy = f"Sequences of about {fitting:,} steps would fit: truncate, split or downsample them"
     raise ProgramTooLarge(
-        f"the program would have at least {excess}, because it unrolls {' and '.join(causes)}. "
-        f"{remedy if fitting else 'Use fewer layers'}"
+        f"the program would have at least {excess}, because it unrolls {' and '.join(causes)}. {remedy}"
     )
 
 

@@ -27,6 +27,7 @@ from solvent.ml.training.local import local_job, run_locally
 from solvent.ml.training.replay import Inputs
 from solvent.runtime import codec
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.vm import check
 from solvent.runtime.vm.check import check_program
 from tests.ml.capture.batches.recorded import assert_same_training, given, record, train_in_pytorch
 from tests.ml.capture.passes.padded_encoder import LENGTH, LENGTHS, Encoder, build_batch, compute_loss
@@ -203,6 +204,17 @@ def test_a_program_that_only_evaluates_is_unpadded_too(tmp_path):
     batch = build_batch([1, 2, 3, 8])
     unpadded = unpad_program(forward, lambda: [{name: tensor.int().numpy() for name, tensor in batch.items()}])
     assert compute_batch_loss(unpadded, bundle, batch) == compute_batch_loss(forward, bundle, batch)
+
+
+@pytest.mark.extended
+def test_unpadding_makes_no_program_deep(tmp_path, monkeypatch):
+    bundle = compile_task(configure(Encoder("tokens"), compare=False)[0], tmp_path)
+    padded = check_bytes(bundle.padded.as_traced.record.train).program
+    batches = [{name: tensor.int().numpy() for name, tensor in build_batch([1, 2, 3, 8]).items()}]
+    monkeypatch.setattr(check, "MAX_NODES", len(padded.nodes))
+    assert unpad_program(padded, lambda: batches) is None
+    monkeypatch.setattr(check, "MAX_NODES", len(padded.nodes) - 1)
+    assert unpad_program(padded, lambda: batches) is not None
 
 
 @pytest.mark.extended
