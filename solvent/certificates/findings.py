@@ -29,8 +29,7 @@ from solvent.certificates.standings import RETRIES, check_certificate, has_train
 from solvent.certificates.steps import UpdateEnds, count_updates, show_sizes, show_steps
 from solvent.certificates.weights import Weights, is_partly_local
 from solvent.formats.four_bit import describe_quantization
-from solvent.formats.model_format import ADAPTER_FILE, PLAIN
-from solvent.formats.program_interface import decode_interface
+from solvent.formats.model_format import ADAPTER_FILE, PLAIN, decode_interface
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError

@@ -6,6 +6,7 @@ nothing reads. Whoever has the task's id gets it from the chain, and a certifica
 
 from __future__ import annotations
 
+import gc
 import hashlib
 import json
 import re
@@ -16,7 +17,6 @@ from dataclasses import asdict, dataclass, field
 from functools import cache
 from typing import Any, TypeVar
 
-from solvent.formats.program_interface import decode_interface
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import MAX_NAME, decode_program
@@ -222,6 +222,19 @@ def _read_stream(data: bytes) -> tuple[Any, bytes]:
     if text.count(b"[") + text.count(b"{") > MAX_CONTAINERS or text.count(b",") > MAX_VALUES:
         raise ValueError("too many values")
     return json.loads(text), stream.unused_data
+
+
+def decode_interface(data: bytes) -> Program:
+    """Decode a program, and return it without its nodes, of which a certificate may have millions. Raises `ProgramError`."""
+    # Records have no cycles, and searching the nodes for some takes three times as long as decoding them.
+    was_collecting = gc.isenabled()
+    if was_collecting:
+        gc.disable()
+    try:
+        return replace(decode_program(data), nodes=())
+    finally:
+        if was_collecting:
+            gc.enable()
 
 
 def read_format(init: bytes) -> ModelFormat | None:

@@ -29,9 +29,11 @@ from solvent.client import Client
 from solvent.errors import RpcFailed
 from solvent.formats.model_format import ModelFormat, with_format
 from solvent.ml.adversaries.strategies import HONEST
+from solvent.ml.certificates.start_tensors import HashedState
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.training.bundle import Bundle, BundleRecord, ModelTensor, save_bundle
 from solvent.ml.training.proof import fetch_hashed
+from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.saved_models.model_folder import write_model_folder
 from solvent.ml.training.tensors import Tensors
 from solvent.node.config import development_genesis
@@ -111,6 +113,16 @@ class Site:
         write_model_folder(self.client, name, self.ends[name], bundle, folder)
         assert has_bundle or not (folder / SCALARS_FILE).exists()
         return folder
+
+
+def certify_with_inputs(site: Site, task_id: bytes, first: bytes, folder: Path) -> Path:
+    site.certify(task_id, folder)
+    tiny, start = site.tasks[first]
+    input_files.write_samples(folder, tiny.spec, dict(tiny.inputs.fields))
+    input_files.write_scalars(folder, tiny.spec, tiny.scalars_blob)
+    if start:
+        input_files.write_start(folder, tiny.spec, HashedState(start).leaves, start)
+    return folder
 
 
 def start_development(folder: Path, version: int = 0, false_step: int | None = None) -> Site:

@@ -22,16 +22,14 @@ from solvent.certificates import InvalidCertificate, NotChecked, verify_folder
 from solvent.certificates.validation import ProgramBudget
 from solvent.certificates.verifying import verify_unanchored
 from solvent.ml.certificates import shown_rows
-from solvent.ml.certificates.start_tensors import HashedState
 from solvent.ml.submitter.tasks import task_files
-from solvent.ml.training.saved_models import input_files
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs.settlements import Replay
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Node
 from tests.solvent.certificates.boundaries import VerifyRun
-from tests.solvent.certificates.chains import PLAN, Site, forge_block
+from tests.solvent.certificates.chains import PLAN, certify_with_inputs, forge_block
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.extremes import EXTREMES, ONE, change_training, lengthen
 from tests.solvent.certificates.own_chain import OwnChain
@@ -53,16 +51,6 @@ def build():
     model = torch.nn.Linear(2, 3)
     return model, torch.nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr=0.1)
 """
-
-
-def certify_with_inputs(site: Site, task_id: bytes, first: bytes, folder: Path) -> Path:
-    site.certify(task_id, folder)
-    tiny, start = site.tasks[first]
-    input_files.write_samples(folder, tiny.spec, dict(tiny.inputs.fields))
-    input_files.write_scalars(folder, tiny.spec, tiny.scalars_blob)
-    if start:
-        input_files.write_start(folder, tiny.spec, HashedState(start).leaves, start)
-    return folder
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ from solvent.certificates import InvalidCertificate, NotChecked, verify_folder
 from solvent.certificates.evidence import show_hash
 from solvent.certificates.statement import CERTIFICATE_FILE, DEEP_PREDICATE_TYPE, POOL_PREDICATE_TYPE, encode_statement
 from solvent.certificates.validation import DEEP_DISTINCT, ProgramBudget
-from solvent.formats.program_interface import decode_interface
+from solvent.formats.model_format import decode_interface
 from solvent.formats.state_files import MAX_LISTING_BYTES, Elsewhere, Listing
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import ProgramError
@@ -22,11 +22,16 @@ from solvent.runtime.vm.check import MAX_INPUTS, MAX_NAME
 from solvent.runtime.vm.operator_base import MAX_RANK
 from solvent.runtime.vm.program import MAX_EXACT_INPUTS, MAX_EXACT_PROGRAM_BYTES, MAX_NODES, Input, Named, Node, Program
 from tests.rpc.view import View, ask
-from tests.solvent.certificates.chains import PLAN, forge_certificate, read_evidence, start_development
+from tests.solvent.certificates.chains import (
+    PLAN,
+    certify_with_inputs,
+    forge_certificate,
+    read_evidence,
+    start_development,
+)
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.extremes import add_ancestors, change_training, end_with_fault
 from tests.solvent.certificates.own_chain import OwnChain
-from tests.solvent.certificates.test_boundaries import certify_with_inputs
 from tests.solvent.certificates.verifying import verify
 
 FILL = Node("fill", (0, 1), ())
