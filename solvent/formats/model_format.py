@@ -225,7 +225,7 @@ def _read_stream(data: bytes) -> tuple[Any, bytes]:
 
 
 def decode_interface(data: bytes) -> Program:
-    """Decode a program, and return it without its nodes, of which a certificate may have millions. Raises `ProgramError`."""
+    """Decode a program without keeping its nodes, of which a certificate may have millions. Raises `ProgramError`."""
     # Records have no cycles, and searching the nodes for some takes three times as long as decoding them.
     was_collecting = gc.isenabled()
     if was_collecting:
