@@ -7,12 +7,13 @@ import pytest
 from solvent.bench.weights.weighing import give_held
 from solvent.runtime import registry
 from solvent.runtime.block import Call
-from solvent.runtime.codec import Record
+from solvent.runtime.codec import Record, encode
 from solvent.runtime.dispute.moves import Select
 from solvent.runtime.executive import validate_extrinsic
 from solvent.runtime.pallet import EventRecord
 from solvent.runtime.pallets import balances, caps, disputes, nonces, proofs, proxy, system, tasks, utility, workers
 from solvent.runtime.validity import HIGHEST_PRIORITY
+from solvent.runtime.vm.program import Node
 from solvent.runtime.weights import CALLS
 from tests.runtime.market.market import SOLVERS, SUBMITTER, TOKEN, Market, submission, with_salt
 from tests.support.chain import account, build_call
@@ -220,4 +221,5 @@ def test_a_batch_makes_all_of_its_calls_or_none(market: Market) -> None:
 def test_a_batch_cannot_do_more_work_than_it_has_paid_for(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(utility, "GROWTH", 0)
     market.reject(SOLVER, batch(workers.Register("verifier", CAP, 1, 1), workers.BondMore("verifier", 1)), "Overweight")
-    market.refuse(market.sign(SOLVER, batch(*[tasks.Submit(b"", bytes(20_000), b"", ())] * 64)), "too_heavy")
+    nodes = encode(Node(op="", attributes=(), inputs=())) * 2_000  # bytes outside of records weigh little
+    market.refuse(market.sign(SOLVER, batch(*[tasks.Submit(b"", nodes, b"", ())] * 64)), "too_heavy")
