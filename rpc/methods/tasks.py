@@ -85,10 +85,10 @@ def estimate(
             require_demands_covered(price, compute_reserves(result, price, checked, network, asked))
         if result.base:
             tasks.require_base(state, result)
+        audit = pool_as_of(state, (spec, program, initProgram), asked, submitter, allowlist)
     except DispatchError as error:
         parameter = "program or initProgram" if error.code == "InvalidProgram" else "spec"
         raise InvalidParameter(parameter, mark_padded_amounts(f"{error.code}: {error}")) from None
-    audit = pool_as_of(state, (spec, program, initProgram), asked, submitter, allowlist)
     return render_record(price) | {
         "assurance": render_assurance(result, price, network.market, asked, audit.pool if audit else None),
         "audit": render_record(audit) if audit else None,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.tasks import NO_OPTIONS, OPTIONS_SINCE, Estimate, Options, TaskSpec
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job
@@ -59,7 +60,7 @@ def pool_as_of(
     :param submitter: the account that would submit it, which cannot audit it.
     :param allowlist: the readers of a private task.
     :param omits_frozen: whether it is submitted with `tasks.SubmitWithFrozen`.
-    :raises DispatchError: as `price_as_of` does.
+    :raises DispatchError: as `price_as_of` does, and if no worker would take the task for lack of a schedule.
     """
     network = system.parameters(state)
     rules = system.RUNTIME_VERSION.get(state)
@@ -75,6 +76,10 @@ def pool_as_of(
         needed = max(needed, tasks.FROZEN_SINCE)
     start = [blobs.Item(bytes(32), kind.bytes) for _, _, kind in (init or program).start_state]
     reserves = as_of(rules, compute_reserves)(spec, price, program, network, options)
+    try:
+        footprint = tasks.compute_footprint(spec, list_programs(program, init, derived), start, options.recompute)
+    except ProgramError as error:  # a deep program has a price even without a schedule
+        raise tasks.InvalidSpec(str(error)) from None
     job = Job(
         role=workers.VERIFIER,
         submitter=submitter,
@@ -83,7 +88,7 @@ def pool_as_of(
         least=price.verifier_lock + reserves.verifier,
         size=price.verifier_lock,
         rules=needed if allowlist is None else max(needed, PRIVATE_SINCE),
-        footprint=tasks.compute_footprint(spec, list_programs(program, init, derived), start, options.recompute),
+        footprint=footprint,
         options=options,
         allowlist=allowlist,
         leaves_half=allowlist is not None,

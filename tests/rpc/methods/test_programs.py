@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from solvent.rpc.views import programs as program_views
+from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import programs
+from solvent.runtime.vm import schedule
 from solvent.runtime.vm.program import MAX_NODES
 from tests.rpc.deep_chain import LOSS, LongProgramChain
 from tests.rpc.view import ask
@@ -43,3 +45,16 @@ def test_a_deep_program_is_shown_without_a_check(tmp_path: Path, monkeypatch: py
     page = chain.result("tasks_program", chain.root, MAX_NODES, 200)
     assert [(node["node"], node["op"]) for node in page["nodes"]] == [(MAX_NODES, "neg")]
     assert "pass an offset and a limit" in ask(chain.view, "tasks_program", chain.root)["error"]["message"]
+
+
+def test_an_estimate_says_why_no_worker_takes_a_deep_task(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    chain = LongProgramChain(tmp_path, MAX_NODES + 1)
+    monkeypatch.setattr(schedule, "_CACHE", {})
+    monkeypatch.setattr(schedule, "most_launches", lambda _: 0)
+    state = chain.view.ledger.state()
+    spec = tasks.require_task(state, bytes.fromhex(chain.task[2:])).spec
+    init = tasks.PROGRAMS.get(state, spec.init_program)
+    parts = encode(spec), encode(chain.program), init, encode(tasks.Options(recompute=True))
+    error = ask(chain.view, "tasks_estimate", *(f"0x{part.hex()}" for part in parts))["error"]
+    assert error["code"] == ask(chain.view, "tasks_estimate", "0x", "0x", "0x")["error"]["code"]
+    assert "submit it without the option `recompute`" in error["message"]
