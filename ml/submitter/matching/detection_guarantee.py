@@ -23,6 +23,10 @@ FROZEN_CONDITION = (
     "The frozen weights are too large to be demanded from the solver. So the audit needs them from their hub, your URL "
     "or your node: keep them available until the task settles."
 )
+OVERCOUNTED = (
+    "The chain knows only a part of the memory that so large a program needs. It may count and draw verifiers that "
+    "have too little, and these decline. The task then does not wait for larger ones, and can be paid without an audit."
+)
 
 
 class Risk(NamedTuple):
@@ -68,6 +72,8 @@ class Guarantee:
     """Whether the task is submitted so that its demands cover only the tensors that training changes."""
     fits_only_without_frozen: bool = False
     """Whether that is what its checkpoints need to be demanded."""
+    may_be_overcounted: bool = False
+    """Whether the chain's pool may include verifiers that ``pool`` leaves out for their memory."""
 
     @property
     def assurance(self) -> Assurance:
@@ -114,6 +120,8 @@ class Guarantee:
                 "This task's checkpoints are too large to be demanded on this network. A solver can withhold them and "
                 f"the model, and is then paid without an audit. {remedy}"
             )
+        if self.may_be_overcounted:
+            warnings.append(OVERCOUNTED)
         if self.undeclared:
             warnings.append(
                 f"Verifiers with {show_amount(self.undeclared)} of the pool's stake have not declared runtime version "
@@ -206,12 +214,14 @@ def compute_guarantee(
     floor = 0
     safe_stake = 0
     fewest_verifiers = 0
+    has_small_verifiers = False
     if drawn is not None:
         verifiers = min(verifiers, drawn.pool.verifiers)
         floor = pools.compute_floor(drawn)
         safe_stake = pools.compute_safe_stake(drawn)
         # A pool that has shrunk may have fewer members than the task asks for.
         fewest_verifiers = min(verifiers, _count_fewest(drawn.bonds, safe_stake))
+        has_small_verifiers = drawn.pool.excluded_for(tasks.Reason.FOOTPRINT).verifiers > 0
 
     def compute_risk(catch_chance: int, verifiers: int) -> Risk:
         detection = detection_of_one(segments, audits, verifiers, catch_chance)
@@ -242,6 +252,7 @@ def compute_guarantee(
         asks_lapse=pools.asks_lapse,
         omits_frozen=pools.omits_frozen,
         fits_only_without_frozen=pools.fits_only_without_frozen,
+        may_be_overcounted=has_small_verifiers and options.recompute and pools.has_deep_program,
     )
 
 
@@ -266,6 +277,7 @@ def find_weakest(guarantees: Sequence[Guarantee]) -> Guarantee:
         can_demand_states=all(guarantee.can_demand_states for guarantee in guarantees),
         omits_frozen=any(guarantee.omits_frozen for guarantee in guarantees),
         fits_only_without_frozen=all(guarantee.fits_only_without_frozen for guarantee in guarantees),
+        may_be_overcounted=any(guarantee.may_be_overcounted for guarantee in guarantees),
         requirements=requirements,
         honest_detection=min(guarantee.honest_detection for guarantee in guarantees),
         loss=min(guarantee.loss for guarantee in guarantees),

@@ -109,6 +109,11 @@ class Pools:
         return compute_catch_chance(estimate.bonds, stake, bad_stake, draws, self._smallest_bond)
 
     @property
+    def has_deep_program(self) -> bool:
+        """Whether one of the bundle's programs is deep."""
+        return any(check_bytes(program).is_deep for program in self._programs if program)
+
+    @property
     def can_demand_states(self) -> bool:
         """Whether a withheld checkpoint is small enough to be demanded. Only networks with holders refuse others."""
         return self.fits_only_without_frozen if self.omits_frozen else self._fits_whole
