@@ -319,14 +319,17 @@ def exceeds_common_limits(program: Program, encoded_bytes: int) -> bool:
     return len(program.nodes) > MAX_NODES or len(program.inputs) > MAX_INPUTS or encoded_bytes > MAX_PROGRAM_BYTES
 
 
+def looks_deep(data: bytes) -> bool:
+    """Return whether an encoded program may be deep, without decoding it. Its attributes can spell further tags."""
+    return len(data) > MAX_PROGRAM_BYTES or data.count(_NODE) > MAX_NODES or data.count(_INPUT) > MAX_INPUTS
+
+
 def encodes_deep_program(data: bytes) -> bool:
     """Return whether an encoded program is deep, if it is valid. It is decoded only if its tags leave that open."""
-    if len(data) > MAX_PROGRAM_BYTES:
-        return True
-    if data.count(_NODE) <= MAX_NODES and data.count(_INPUT) <= MAX_INPUTS:
+    if not looks_deep(data):
         return False
     try:
-        return exceeds_common_limits(decode_program(data), len(data))  # names and attributes can spell a tag
+        return len(data) > MAX_PROGRAM_BYTES or exceeds_common_limits(decode_program(data), len(data))
     except ProgramError:
         return False
 

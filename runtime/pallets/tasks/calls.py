@@ -92,7 +92,7 @@ from solvent.runtime.pallets.tasks.tolerance import (
     derive_programs,
 )
 from solvent.runtime.state import State
-from solvent.runtime.vm.check import bound_distinct
+from solvent.runtime.vm.check import bound_distinct, looks_deep
 from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES, MAX_NODES
 from solvent.runtime.weights import CALLS
 
@@ -422,8 +422,10 @@ def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it 
         distinct -= program.distinct_nodes
         init = check_bytes(init_bytes, distinct) if spec.init_program else None
         distinct -= init.distinct_nodes if init else 0
-        for checked in list_programs(program, init, None):
+        for checked, data in zip(list_programs(program, init, None), (program_bytes, init_bytes), strict=False):
             require_indexable(checked)
+            if options.recompute and looks_deep(data) and not checked.is_deep:  # nobody has paid for its schedule
+                raise ProgramError("the program's attributes spell the tags of further records: change them")
     except ProgramError as error:
         raise InvalidProgram(str(error)) from None
     if init_bytes and not spec.init_program:

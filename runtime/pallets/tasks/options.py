@@ -11,7 +11,7 @@ from solvent.runtime.pallets.tasks.private import SubmitFor, enter_private, weig
 from solvent.runtime.pallets.tasks.programs import check_bytes, weigh_schedules
 from solvent.runtime.pallets.tasks.spec import Options
 from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, PALLET, REQUIRED_AT, REQUIREMENTS, Requirements
-from solvent.runtime.vm.check import encodes_deep_program
+from solvent.runtime.vm.check import looks_deep
 from solvent.runtime.weights import CALLS
 
 
@@ -51,7 +51,8 @@ class SubmitWithFrozen(Record):
 def weigh_options(submission: Submit, options: Options) -> int:
     """Return the weight that options add to a submission, which is mostly that of computing schedules."""
     programs = (submission.program, submission.init_program) if options.recompute else ()
-    scheduled = [data for data in programs if not encodes_deep_program(data)]
+    # A node weighs a call before anybody pays for it, so nothing is decoded here.
+    scheduled = [data for data in programs if not looks_deep(data)]
     return CALLS["tasks.submit_with_options"] + weigh_schedules(scheduled)
 
 

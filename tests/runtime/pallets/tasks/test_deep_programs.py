@@ -22,7 +22,7 @@ from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.parameters import DEV, PRESETS, TESTNET
 from solvent.runtime.releases.versions import as_of
 from solvent.runtime.vm import schedule
-from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.check import check_program, decode_program
 from solvent.runtime.vm.gas import NODE_OVERHEAD, recomputation_time
 from solvent.runtime.vm.program import (
     MAX_EXACT_INPUTS,
@@ -104,6 +104,18 @@ def test_a_deep_task_waits_for_workers_of_version_7_and_gets_no_schedule(monkeyp
     assert (market.record.status, tasks.NEEDS.get(market.state, market.task)) == ("pooled", 7)
     market.author(*[(who, workers.Declare(role, 7)) for who, role in workers_of_task])
     market.to_settled()
+
+
+def test_a_program_that_only_looks_deep_gets_no_schedule_for_free(monkeypatch: pytest.MonkeyPatch) -> None:
+    spelling = Node("fill", (int.from_bytes(b"\xa4Nod"), ord("e")), ())
+    program = replace(training_program(), nodes=training_program().nodes + (spelling,) * (MAX_NODES // 2))
+    plain = counted(program).submission
+    monkeypatch.setattr(schedule, "compute_schedule", never)
+    monkeypatch.setattr("solvent.runtime.vm.check.decode_program", never)
+    assert tasks.weigh_options(plain, RECOMPUTE) < CALLS["tasks.schedule.node"] * MAX_NODES // 2
+    monkeypatch.setattr("solvent.runtime.vm.check.decode_program", decode_program)
+    with pytest.raises(tasks.InvalidProgram, match="spell the tags"):
+        tasks.validate_submission(plain.spec, plain.program, plain.init_program, DEV.market, options=RECOMPUTE)
 
 
 @pytest.mark.extended
