@@ -11,7 +11,6 @@ from typing import NamedTuple
 from solvent.client import Client
 from solvent.extrinsics.balance_checks import LEFT_FOR_FEES
 from solvent.keys import account_of
-from solvent.runtime.codec import encode
 from solvent.runtime.crypto import public_key
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallets import balances, caps, system, tasks
@@ -20,11 +19,11 @@ from solvent.runtime.pallets.proxy import SINCE as PROXIES_SINCE
 from solvent.runtime.pallets.tasks import Estimate, Options, TaskSpec
 from solvent.runtime.pallets.tasks.minimum_prices import CALL_BYTES, VERIFYING
 from solvent.runtime.pallets.tasks.pricing import count_audited, replayed_gas
-from solvent.runtime.pallets.tasks.programs import check_weight
+from solvent.runtime.pallets.tasks.programs import check_weight, weigh_reading
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
 from solvent.runtime.parameters import PARTS
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.check import DEEP, CheckedProgram
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 HASH_BYTES = 32
@@ -41,7 +40,8 @@ def find_limit_for_proxies(
     client: Client, program: CheckedProgram, spec: TaskSpec, estimate: Estimate, options: Options
 ) -> int:
     """Return the lowest price limit at which each audit that a task may get pays for its calls through a proxy."""
-    if client.read(system.RUNTIME_VERSION) < PROXIES_SINCE:
+    version = client.read(system.RUNTIME_VERSION)
+    if version < PROXIES_SINCE:
         return 0
     network = client.read(system.PARAMETERS)
     multiplier = max(client.read(MULTIPLIER), PARTS)  # one below 1 may rise before the audit
@@ -51,7 +51,7 @@ def find_limit_for_proxies(
         return fee_at(network.fees, multiplier, call.length, weight)
 
     audit_fees = sum(map(price, _list_audit_calls(spec, options)))
-    report_fee = price(_measure_report(program, spec, network.market)) if spec.mode == tasks.TOLERANT else 0
+    report_fee = price(_measure_report(program, spec, network.market, version)) if spec.mode == tasks.TOLERANT else 0
 
     # A verifier is paid for what it replays. That is least with the last segment, which may be short.
     end = tasks.segment_count(spec)
@@ -80,13 +80,17 @@ def _list_audit_calls(spec: TaskSpec, options: Options) -> list[_Call]:
     ]
 
 
-def _measure_report(program: CheckedProgram, spec: TaskSpec, market: MarketParameters) -> _Call:
-    """Return the call that reports on one segment of a tolerant task. It pays for checking the task's programs."""
+def _measure_report(program: CheckedProgram, spec: TaskSpec, market: MarketParameters, version: int) -> _Call:
+    """Return the call that reports on one segment of a tolerant task. It pays for opening the task's programs."""
     roots = len(program.state) * (3 + market.noise_replays)  # of the start, both ends and each noisy replay
     derived = derive_programs(spec, program, market.noise_replays)
     weight = CALLS["reports.submit"] + roots * CALLS["reports.submit.root"]
-    for checked in (program, *(derived.checked if derived else ())):
-        weight += check_weight(len(encode(checked.program)), checked.distinct_nodes)
+    programs = (program, *(derived.checked if derived else ()))
+    if version < DEEP.since:  # such a chain has no index, and checks them again
+        weight += sum(check_weight(checked.encoded_bytes, checked.distinct_nodes) for checked in programs)
+    else:
+        weight += sum(weigh_reading(checked.summary) for checked in programs)
+        weight += CALLS["tasks.program.tensor"] * len(program.state)
     return _Call(CALL_BYTES + roots * HASH_BYTES, weight)
 
 
