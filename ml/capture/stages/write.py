@@ -40,7 +40,9 @@ from solvent.ml.training.column_names import save_column_names
 from solvent.ml.training.environment import Environment
 from solvent.ml.training.weights.weight_cache import cache_state
 
-HALF_PRECISION_NOTE = "Frozen weights stay as they are stored, in exact mode on networks with runtime version 4."
+HALF_PRECISION_NOTE = (
+    "Frozen weights stay as they are stored, in exact mode on networks with runtime version 4 or later."
+)
 
 
 def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -> Bundle:
