@@ -290,7 +290,7 @@ def _assume_about_format(certified: Certified, weights: Weights) -> Iterator[str
     if model_format.weights_file == ADAPTER_FILE:
         base = read_base_name(model_format.files.get(ADAPTER_CONFIG, ""))
         named = f" Its configuration names {quote(base)}, whose files the certificate does not cover." if base else ""
-        yield f"You load the adapter onto the base model that it was trained on. That base is not in the folder.{named}"
+        yield f"You load the adapter onto the base model that it was trained on. {ADAPTER_FILE} lacks that base.{named}"
         if quantization := describe_quantization(weights.omitted):
             yield (
                 f"You load that base in 4 bits with bitsandbytes, as it was trained: in {quantization}. The adapter's "

@@ -228,7 +228,7 @@ def test_an_adapter_names_its_base_and_nothing_may_take_its_place(dev: Settled, 
     assert "not certified: `auto_map`" in verify(dev.site, folder)["unconfirmed"][0]
     document = verify(dev.site, folder, "--allow", "adapter_config.json")
     assert document["ok"]
-    assert "not in the folder. Its configuration names `logs/base`" in " ".join(document["assumed"])
+    assert "lacks that base. Its configuration names `logs/base`" in " ".join(document["assumed"])
     assert "fixed no tokenizer" in " ".join(document["warnings"])
     write_texts(folder, {"logs/base/a.png": ""})
     assert "for the adapter's base model" in verify(dev.site, folder)["unconfirmed"][-1]
