@@ -22,7 +22,8 @@ beyond one of them is *deep* (`check.CheckedProgram.is_deep`), and needs an exac
 MAX_EXACT_PROGRAM_BYTES = 3 * 1024 * 1024
 MAX_EXACT_NODES = 65_536
 MAX_EXACT_INPUTS = 8_192
-"""With the two above, the limits of a deep program. A block's weight may bind first."""
+"""With the two above, the limits of a deep program, of whose nodes the chain takes at most `MAX_NODES` distinct ones.
+A block's weight may bind first."""
 
 INPUT_KINDS = {"state": 1, "batch": 1, "scalar": 1, "key": 1, "noise": 1}
 """What a step may read, and the first runtime version that has it.

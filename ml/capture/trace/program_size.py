@@ -123,7 +123,7 @@ def _get_limits(allows_deep: bool = True) -> _Size:
 def _count_distinct(program: Program) -> int:
     """Return the distinct nodes. If the checker refuses the program, as it does a too large one, a lower bound."""
     try:
-        return check_bytes(encode(program)).distinct_nodes
+        return check_bytes(encode(program), MAX_EXACT_NODES).distinct_nodes
     except ProgramError:
         return len({(node.op, node.attributes) for node in program.nodes})
 

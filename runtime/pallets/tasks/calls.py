@@ -404,7 +404,7 @@ def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it 
     """Return the spec and the price of a submission. It reads no state, and the RPC's ``tasks_estimate`` uses it too.
 
     :param rules: the chain's runtime version.
-    :param distinct: the most distinct nodes that the programs may have together.
+    :param distinct: the most distinct nodes that the programs may have together. Each has at most `MAX_NODES`.
     :param carried: the bytes that workers transfer per block (`carried_bytes`). It affects deadlines, not prices.
     :raises InvalidSpec: if the spec is malformed, out of bounds, or does not fit its programs.
     :raises InvalidProgram: if a program is invalid, or there are too many distinct nodes.
@@ -418,9 +418,9 @@ def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it 
     try:
         if max(len(program_bytes), len(init_bytes)) > MAX_EXACT_PROGRAM_BYTES:
             raise ProgramError(f"a program has more than {MAX_EXACT_PROGRAM_BYTES} bytes")
-        program = check_bytes(program_bytes, distinct)
+        program = check_bytes(program_bytes, min(distinct, MAX_NODES))
         distinct -= program.distinct_nodes
-        init = check_bytes(init_bytes, distinct) if spec.init_program else None
+        init = check_bytes(init_bytes, min(distinct, MAX_NODES)) if spec.init_program else None
         distinct -= init.distinct_nodes if init else 0
         for checked, data in zip(list_programs(program, init, None), (program_bytes, init_bytes), strict=False):
             require_indexable(checked)

@@ -26,11 +26,11 @@ from solvent.runtime.vm.check import (
     require_distinct,
 )
 from solvent.runtime.vm.index import IndexedProgram, ProgramView, build_index, measure_index
-from solvent.runtime.vm.program import MAX_EXACT_NODES, MAX_EXACT_PROGRAM_BYTES, Node, Program
+from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES, MAX_NODES, Node, Program
 from solvent.runtime.weights import CALLS
 
-CACHE_BYTES = 2 * MAX_EXACT_PROGRAM_BYTES
-"""Half of the cache's size, in bytes of encoded programs. The cache holds more than one block can submit."""
+CACHE_CAPACITY = 4 * MAX_EXACT_PROGRAM_BYTES
+"""The cache's size, in bytes of encoded programs. It holds more than one block can submit."""
 MAX_INDEX_BYTES = 5 * 1024 * 1024
 """The longest index, so that a warp sync can transfer it. Only a block of many seconds could pay for a longer one."""
 
@@ -55,7 +55,7 @@ class ProgramCache:
         self._kept: dict[bytes, CheckedProgram] = {}
         self._bytes = 0
 
-    def check(self, data: bytes, most_distinct: int = MAX_EXACT_NODES) -> CheckedProgram:
+    def check(self, data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
         """Return the checked program behind canonical bytes, as `check_encoded` gives it. Raises `ProgramError`."""
         found = self._kept.pop(data, None)
         if found is None:
@@ -81,10 +81,10 @@ class ProgramCache:
         return self._bytes
 
 
-CACHE = ProgramCache(2 * CACHE_BYTES)
+CACHE = ProgramCache(CACHE_CAPACITY)
 
 
-def check_bytes(data: bytes, most_distinct: int = MAX_EXACT_NODES) -> CheckedProgram:
+def check_bytes(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
     """Return the checked program behind its canonical bytes. Raises `ProgramError`, also where it has more than
     ``most_distinct`` distinct nodes."""
     return CACHE.check(data, most_distinct)

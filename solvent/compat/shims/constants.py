@@ -29,3 +29,5 @@ class Part(Feature):
 
 BROUGHT = Part(*UPLOADED_START)
 """Equal to `UPLOADED_START`."""
+CACHE_BYTES = 2 * 1024 * 1024
+"""Half of the program cache's size before runtime version 7."""
