@@ -97,11 +97,16 @@ def market(tmp_path: Path, home: None) -> SweptMarket:
 @pytest.mark.parametrize("kind", ["exact", "tolerant", "private", "disputed"])
 def test_only_the_final_state_outlasts_a_task_and_only_by_a_day(market: SweptMarket, kind: str) -> None:
     market.join("//Whistle", "whistleblower")
+    tiny = tolerant_task("bf16", 100_000_000) if kind == "tolerant" else tiny_task()
     if kind == "disputed":
         market.solver("//Mallory", "corrupt", price=1)
-    solver = market.solver("//Solver1")
-    tiny = tolerant_task("bf16", 100_000_000) if kind == "tolerant" else tiny_task()
-    task_id = market.settle(submit_for(market, tiny) if kind == "private" else market.submit(tiny))
+        task_id = market.submit(tiny)
+        market.run_until(task_id, "assigned", "training")  # the honest solver must not win the first draw
+        solver = market.solver("//Solver1")
+    else:
+        solver = market.solver("//Solver1")
+        task_id = submit_for(market, tiny) if kind == "private" else market.submit(tiny)
+    market.settle(task_id)
     assert market.task(task_id).attempt == (2 if kind == "disputed" else 1)
 
     kept = {path.name for path in (solver.session.folder / task_id.hex()).iterdir()}
