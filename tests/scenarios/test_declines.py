@@ -79,7 +79,8 @@ def test_a_declined_task_says_how_many_declined_and_who_is_left(version: int) ->
 
 
 @pytest.mark.thorough
-def test_cancelling_is_advised_only_once_no_solver_is_left() -> None:
+def test_cancelling_is_advised_only_once_no_solver_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("solvent.ml.submitter.tasks.snapshots.fetch_silences", lambda *_: ())  # this market has no RPC
     with open_market() as market:
         market.solver(SECOND)
         market.play(lambda: False, 5)
