@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from solvent.chain.consensus.presence import PresenceNotice
+from solvent.chain.consensus.presence import RECENT_SLOTS, PresenceNotice
 from solvent.chain.network_node import NodeEffect
 from solvent.chain.pool import PoolLimits
 from solvent.node.simulation import simulator
@@ -98,6 +98,7 @@ def test_a_node_returns_by_itself_once_it_has_synced(
         request.getfixturevalue("short_seats")
     network = Network()
     network.remove_small()
+    network.run_slots(RECENT_SLOTS)  # or the node may report from a block before its removal
     network.small.start()
     network.wait_for_block_of_small()
     assert system.nonce(network.state, SMALL_KEY) == 1
