@@ -110,7 +110,10 @@ def test_the_checkpoint_of_an_interrupted_call_continues_its_run_unless_the_scri
 def test_a_checkpoint_with_the_digests_that_0_4_0_stored_continues_its_run(
     notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def remember_as_released(task_id: bytes, model: Any, **_: Any) -> None:
+    remember_result = call.remember_result
+
+    def remember_as_released(task_id: bytes, model: Any, *digests: Any) -> None:
+        remember_result(task_id, model, *digests)
         write_note(task_id, replace(read_note(task_id), model=digest_weights(model)))
 
     trainer = make(tmp_path, Reporter(interrupts=3), **THREE_AN_EPOCH)
