@@ -24,6 +24,7 @@ from rich.text import Text
 
 from solvent.amounts import format_amount as format_amount
 from solvent.amounts import show_amount as show_amount
+from solvent.block_hashes import parse_block_hash
 from solvent.runtime.crypto import derive_seed, from_ss58, public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.parameters import TOKEN
@@ -253,12 +254,8 @@ class BlockHashType(click.ParamType[bytes]):
     name = "HASH"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> bytes:
-        text = str(value).strip().strip('"')  # a container's terminal ends the line with a carriage return
-        try:
-            data = bytes.fromhex(text.removeprefix("0x"))
-        except ValueError:
-            data = b""
-        if len(data) != 32:
+        data = parse_block_hash(str(value))
+        if data is None:
             self.fail(f"{value!r} is not a block hash: expected 0x and 64 hex digits", param, ctx)
         return data
 

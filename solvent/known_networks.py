@@ -17,6 +17,7 @@ from hashlib import sha256
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from solvent.block_hashes import parse_block_hash
 from solvent.errors import BadArgument
 from solvent.machine.directories import data_path
 from solvent.runtime.codec import decode, encode
@@ -44,15 +45,14 @@ class KnownNetwork:
 
 
 def read_given_hash(variable: str) -> bytes:
-    """Return the block hash in an environment variable; empty if it is not set. Raises `BadArgument`.
-
-    The hash may have the quotes with which ``solvent rpc call`` prints it.
-    """
+    """Return the block hash in an environment variable; empty if it is not set. Raises `BadArgument`."""
     text = os.environ.get(variable, "").strip()
-    digits = text.strip('"').removeprefix("0x")
-    if text and not re.fullmatch(r"[0-9a-fA-F]{64}", digits):
+    if not text:
+        return b""
+    given = parse_block_hash(text)
+    if given is None:
         raise BadArgument(f"{variable} is {text[:80]!r}; it must be a block hash: 0x and 64 hex digits")
-    return bytes.fromhex(digits)
+    return given
 
 
 def locate_record(url: str) -> Path:
