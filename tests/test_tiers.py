@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import re
 from functools import cache
+from itertools import accumulate
 from pathlib import Path
 
 import pytest
@@ -57,12 +58,17 @@ def subjects(path: Path) -> list[str]:
     return [".".join(path.parent.relative_to(ROOT / "tests").parts), *imported]
 
 
+def enclosing_packages(names: list[str]) -> set[str]:
+    """Each dotted name and its prefixes: `a.b` gives `a` and `a.b`."""
+    return {prefix for name in set(names) for prefix in accumulate(name.split("."), "{}.{}".format)}
+
+
 def test_every_package_and_subpackage_has_a_fast_test() -> None:
     tests = sorted((ROOT / "tests").rglob("test_*.py"))
-    files = {path: "".join(f" {name}." for name in subjects(path)) for path in tests}
+    files = {path: enclosing_packages(subjects(path)) for path in tests}
 
     def is_tested(package: str) -> bool:
-        about = (path for path, names in files.items() if f" {package}." in names)
+        about = (path for path, names in files.items() if package in names)
         return any(map(fast_tests, about))
 
     folders = [path.parent for top in (*PACKAGES, "bench") for path in (ROOT / top).rglob("__init__.py")]
