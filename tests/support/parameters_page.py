@@ -32,22 +32,33 @@ A network starts from a *preset*, a named set of values: `dev`, `testnet`, `cana
 Its *genesis file*, which defines the first block, can override a value, as in \
 `"parameters": {{"blobs": {{"receipts": 2}}}}`, and \
 [votes](../guides/governance.md) can change some later.
-The constants in `runtime/` are those of the first release. This page has the values after all upgrades of the \
-*runtime*, the chain's rules.
+Upgrades of the *runtime*, the chain's rules, have changed some values. This page has the current values, \
+whereas the presets in the source folder `runtime/` keep those of the first release.
 
 The chain counts time in blocks. This page converts them to rounded times: on `testnet`, 300 blocks of 2 s are 10 min.
-A real deadline is usually later, because most add time for the task's size, and their clock \
-[can pause](../design/disputes.md#timeouts).
-A development chain makes blocks faster or slower as it needs.
+A real deadline is usually later than the table says. Most deadlines add time for the task's size, \
+and the count of blocks that they use [can pause](../design/disputes.md#timeouts).
+A development chain (`solvent dev`) makes blocks as it needs them, so its times can be shorter or longer.
 
 The tables use these terms:
 
-- A *draw* is the chain's random choice of workers. A *proof* is the hashes of a solver's checkpoints.
-- A *witness* is a hash by which a verifier shows that it has replayed. In a few audits, the chain makes it post a \
-false one: a *forced error*.
-  A whistleblower that notices places a *bet*, and wins a *jackpot* from an account called the *pot*.
-- A *noise profile* measures the rounding noise of a [tolerant](../guides/tolerance.md) task.
-- A *placement* is a set of a task's files that paid *holders* store.
+- A *draw* is the chain's random choice of workers. A *job* is one worker's work on one task, \
+in the *role* of solver or verifier.
+- A *bond* is a deposit. A worker's *stake* is the part of its bond that it can lose by one job.
+- A *proof* is the hashes of a solver's checkpoints. In an *audit*, a verifier replays some segments, \
+and gives a *verdict*: pass or fail.
+  A *challenger* disputes a result. It posts only a hash of its challenge at first, and *reveals* the challenge later.
+- A *witness* is a hash by which a verifier shows that it has replayed. In a few audits, the verifier must post a \
+false witness: a *forced error*.
+- A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false.
+  Finding a forced error wins a *jackpot* from an account called the *pot*. \
+The *replay's price* is that of the segments which the witness covers.
+- A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
+Its *noise profile* measures its rounding noise before training.
+- A *placement* is a set of a task's files that paid *holders* store. \
+A *demand* is a request on the chain that a solver make a checkpoint available.
+- The *treasury* is the chain's own account. A *referendum* is a vote of the token holders, \
+and the *council* is a group that they elect.
 
 ## By preset
 
@@ -67,12 +78,13 @@ false one: a *forced error*.
 
 From runtime version 7, a worker shows that it is online by renewing a *lease*. \
 If it [goes offline](../design/incentives.md#workers-that-go-offline), the lease expires and it gets no new jobs.
-These times hold on all presets but `dev`, which has no leases. No vote changes them.
+The times below hold on all presets but `dev`, which has no leases. No vote changes them.
 
-Renewals are free, so a large network limits their number by making these times longer. \
-With 900 solvers, a solver's lease lasts 2 h.
+Renewals are free, so a large network limits their number. Above the number of workers in the last column, \
+each time grows in proportion.
+For example, 900 solvers are twice 450, so a solver's lease then lasts 2 h.
 
-| what | blocks | time | longer with more than |
+| what | blocks | time | grows above |
 |---|---:|---:|---:|
 {presence}
 
@@ -116,7 +128,11 @@ class Row(NamedTuple):
 
 ROWS = (
     Row("block.slot_milliseconds", "time between blocks (a slot)", show_in("s", 1000)),
-    Row("block.normal_share", "share of a block that transactions may fill, unless they are urgent", PERCENT),
+    Row(
+        "block.normal_share",
+        "share of a block that ordinary transactions may fill; the rest is for urgent calls",
+        PERCENT,
+    ),
     Row("consensus.epoch_slots", "length of a session, after which validators can change their keys"),
     Row("consensus.era_sessions", "sessions per era, after which validators are elected again", NUMBER),
     Row("consensus.unbonding_eras", "eras until a validator can withdraw its stake", NUMBER),
@@ -133,14 +149,18 @@ ROWS = (
     Row("market.verifier_lock", "a verifier's stake, as a multiple of its fee", RATIO),
     Row("market.catch_chance", "assumed chance that a verifier reports an error in a segment that it audits", PERCENT),
     Row("market.outside_gain", "assumed worth of a tampered model, as a share of the solver's fee", PERCENT),
-    Row("market.acceptance_penalty", "share of its fee that a solver loses if it does not answer a draw", PERCENT),
+    Row(
+        "market.acceptance_penalty",
+        "share of its fee that a drawn solver loses if it is late to accept or decline",
+        PERCENT,
+    ),
     Row("market.training_penalty", "share of its fee that a solver loses if its proof is late", PERCENT),
     Row(
         "market.silence_penalty", "share of its fee that a verifier loses if it is late to accept or to audit", PERCENT
     ),
     Row(
         "market.false_verdict_penalty",
-        "share of its fee that a verifier loses if it does not back up its verdict",
+        "share of its fee that a verifier loses if its verdict is not followed by a witness or a dispute",
         PERCENT,
     ),
     Row("market.forced_rarity", "passed audits for each forced error, on average", NUMBER),
@@ -175,15 +195,15 @@ ROWS = (
     Row("blobs.maximum_bytes", "largest placement", show_in("GiB", 1 << 30)),
     Row("blobs.maximum_items", "most tensors in a placement", NUMBER),
     Row("blobs.answer_blocks", "a solver's time to answer a demand for a checkpoint"),
-    Row("blobs.challenge_blocks", "a holder's time to post a challenged chunk"),
-    Row("governance.launch_blocks", "interval at which a proposal becomes a referendum"),
+    Row("blobs.challenge_blocks", "a holder's time to show that it has a file, by posting a piece of it"),
+    Row("governance.launch_blocks", "interval at which the next public proposal becomes a referendum"),
     Row("governance.voting_blocks", "voting period of a referendum"),
     Row("governance.enactment_blocks", "delay until a referendum takes effect"),
     Row("governance.urgent_blocks", "voting period, and delay, of an urgent referendum"),
     Row("governance.term_blocks", "the council's term"),
     Row("governance.spend_blocks", "interval at which the treasury pays"),
     Row("governance.payment_bond", "bond of a treasury request, as a share of its amount", PERCENT),
-    Row("governance.minimum_payment_bond", "smallest bond of a treasury request", SOLV),
+    Row("governance.minimum_payment_bond", "smallest bond of a request for a treasury payment", SOLV),
 )
 
 
@@ -202,7 +222,7 @@ def list_presence_rows(state: State) -> Iterator[str]:
     for meaning, blocks, registered in (
         ("a lease", leases.LEASE_BLOCKS, leases.LEASE_BLOCKS // per_worker),
         (
-            "a lease of releases 0.4.0 to 0.6.1, which do not renew",
+            "the lease of a worker that runs release 0.4.0 to 0.6.1, and so does not renew",
             leases.LONG_LEASE_BLOCKS,
             leases.LONG_LEASE_BLOCKS // per_worker,
         ),
