@@ -134,7 +134,9 @@ def describe_type(kind: Any) -> str:
     if origin is Literal:
         return " or ".join(f"`{argument}`" for argument in arguments)
     if origin is list:
-        return f"list of {describe_type(arguments[0])}"
+        item = describe_type(arguments[0])
+        is_union = get_origin(arguments[0]) in (Union, types.UnionType)
+        return f"list of ({item})" if is_union else f"list of {item}"
     if origin is NotRequired:
         return describe_type(arguments[0])
     if origin is dict:

@@ -216,11 +216,11 @@ class BlockNewsJson(BlockSummaryJson):
 
 
 class BlockDetailJson(BlockSummaryJson):
-    """A block in full. ``hooks`` are the events that no extrinsic emitted, and ``length`` is the body's size in
-    bytes.
+    """A block in full. ``hooks`` are the events that no extrinsic emitted, and ``length`` is the body's size in bytes.
 
-    ``body``, ``hooks``, ``events``, ``failed`` and ``weight`` cover only what this node has executed. Unless
-    ``unexecuted`` is null, that is nothing, and the block's calls are there."""
+    ``body``, ``hooks``, ``events``, ``failed`` and ``weight`` cover only what this node has executed. If the node has
+    not executed the block, they are empty or 0, and ``unexecuted`` has the block's calls.
+    """
 
     header: HeaderJson
     weight: AmountJson

@@ -216,7 +216,7 @@ class RegistersJson(TypedDict):
 
 class LeafJson(TypedDict):
     """The group of scalar operations at which a dispute ended, both claims, and the chain's result. ``register`` is the
-    first that differs."""
+    first register whose values differ."""
 
     kind: Literal["group", "operand", "pack", "silence"]
     step: int
@@ -246,8 +246,8 @@ class SumJson(TypedDict):
 
 
 class DisputeDetailJson(_DisputeJson):
-    """A dispute with its moves, bisection levels, leaf and payments. Its bond pays the treasury the fees of both
-    sides' moves: ``feesFromBond``, which is not among the ``payments``."""
+    """A dispute with its moves, bisection levels, leaf and payments. The transaction fees of both sides' moves go from
+    the dispute's bond to the treasury. They are in ``feesFromBond``, and not among the ``payments``."""
 
     claim: ClaimJson
     moves: list[MoveJson]

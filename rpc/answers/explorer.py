@@ -99,11 +99,12 @@ class WorkerJson(TypedDict):
     """An account in one worker role. It is eligible for tasks that need at most runtime version ``rules``. ``earned``
     needs the index.
 
-    Its ``presence`` is ``silent`` once its lease renewal is overdue, and ``lapsed`` once the chain has paused the
-    ask for that. ``lastSeen`` is its last renewal; null before runtime version 7, on a chain with one author, and if
-    none is recorded.
+    Its ``presence`` is ``silent`` once its lease renewal is overdue, and ``lapsed`` once the chain has paused its ask
+    because of that. ``lastSeen`` is its last renewal. It is null if no renewal is recorded, which is always so before
+    runtime version 7 and on a development chain.
 
-    Earnings before block ``indexedFrom`` are unknown."""
+    Earnings before block ``indexedFrom`` are unknown.
+    """
 
     account: AccountJson
     role: RoleJson
@@ -146,7 +147,8 @@ class PassedByJson(TypedDict):
 
 class StandingJson(TypedDict):
     """A worker's eligibility in one role. ``obstacle`` is what keeps it out of ordinary draws, or null. Its ask is
-    ``paused`` after a missed acceptance or a lapse. ``maxStake`` is per job, and null if only the bond limits it."""
+    ``paused`` if it missed the deadline to accept a job, or if its lease lapsed. ``maxStake`` is per job, and null if
+    only the bond limits it."""
 
     role: RoleJson
     obstacle: str | None
@@ -205,7 +207,9 @@ class HoldJson(TypedDict):
 
     ``reason`` is ``stake`` or ``rewards`` (of a validator), ``bond``, ``task``, ``tab``, ``prepaid``, ``commit``,
     ``dispute``, ``demand``, ``witness``, ``place``, ``chunk``, ``default``, ``group``, ``join``, ``proxy``,
-    ``governance``, ``proposal`` or ``payment``. What only an index could attribute is ``other``."""
+    ``governance``, ``proposal`` or ``payment``. Funds whose reason the node cannot find, for example because it has no
+    index, are listed as ``other``.
+    """
 
     reason: str
     amount: AmountJson
@@ -227,8 +231,9 @@ class ValidatorEarningsJson(TypedDict):
 
 
 class DueBlocksJson(TypedDict):
-    """A validator's ``due`` blocks since it was first elected under runtime version 7, and how many it ``authored``.
-    A block is due in the slot after another block, if it is that validator's turn and no other one authors."""
+    """How many blocks were ``due`` from a validator, and how many it ``authored``. The count starts at its first
+    election under runtime version 7. A block is due if it is the validator's turn, the previous slot has a block, and
+    no other validator authors in this slot."""
 
     due: int
     authored: int
@@ -290,8 +295,10 @@ class ValidatorJson(ValidatorPresenceJson):
     """An active validator. ``share`` is its share of the weight, in parts per 10^9. ``newestRules`` is the newest
     runtime version that its node is known to support.
 
-    ``lastSeen`` is its last block or report of presence. That and ``dueBlocks`` are null if the chain has no record, as
-    before runtime version 7. Elections skip an ``absent`` validator, which leaves the set with the era."""
+    ``lastSeen`` is when it last authored a block or reported that it is online. ``lastSeen`` and ``dueBlocks`` are null
+    if the chain has no record, as before runtime version 7. Elections skip an ``absent`` validator, so it leaves the
+    set when the era ends.
+    """
 
     account: AccountJson | None
     sessionKey: AccountJson

@@ -84,12 +84,16 @@ class ProposalJson(TypedDict):
 
 
 class ReferendumJson(TypedDict):
-    """A referendum. ``threshold`` is ``approve`` (the lower the turnout, the larger the majority needed to pass),
-    ``majority`` (simple majority) or ``object`` (the lower the turnout, the larger the majority needed to reject).
-    ``ayes`` and ``nays`` are conviction-weighted votes in units; ``turnout`` is the tokens behind them, out of
-    ``electorate``. ``share`` is the ayes' share of the votes, and ``needed`` the share that passes at this turnout,
-    both in parts per 10^9. ``carried`` is whether it passed, or would pass now. Voting closes at clock height ``end``,
-    and enactment is at ``effective``."""
+    """A referendum. Voting closes at clock height ``end``, and the decision is enacted at ``effective``.
+
+    - ``threshold`` is ``majority`` for a simple majority. With ``approve``, a lower turnout needs a larger majority to
+      pass. With ``object``, a lower turnout needs a larger majority to reject.
+    - ``ayes`` and ``nays`` are votes in units, weighted by conviction: a voter's choice of how long to lock its tokens.
+    - ``turnout`` is the tokens behind those votes, out of ``electorate``.
+    - ``share`` is the ayes' share of the votes, and ``needed`` the share that passes at this turnout. Both are in parts
+      per 10^9.
+    - ``carried`` is whether the referendum passed, or would pass now.
+    """
 
     number: int
     decision: DecisionJson
@@ -233,11 +237,17 @@ class LockJson(TypedDict):
 
 
 class VoterJson(TypedDict):
-    """An account's votes. ``usable`` is the most that it can vote with, and ``held`` is the amount under its ``locks``,
-    which overlap. ``delegate`` votes for it with ``delegated`` units at ``conviction``; ``trusted`` is the units that
-    others have delegated to it. ``ballot`` lists its council candidates, with ``ballotAmount`` each, out of the
-    ``ballotTotal`` that the ballot locks. If the ballot is withdrawn now, those tokens unlock at clock height
-    ``ballotFree``, or immediately if that is null. ``pledged`` is the bonded part of ``held``."""
+    """An account's votes.
+
+    - ``usable`` is the most that the account can vote with.
+    - ``held`` is the amount under its ``locks``, which overlap. ``pledged`` is the bonded part of ``held``.
+    - ``delegate`` votes for the account, with ``delegated`` units at ``conviction``.
+    - ``trusted`` is the units that others have delegated to the account.
+    - ``ballot`` lists its council candidates. The ballot locks ``ballotTotal``, and gives each candidate
+      ``ballotAmount``.
+    - ``ballotFree`` is the clock height at which those tokens would unlock if the ballot were withdrawn now. Null means
+      immediately.
+    """
 
     account: AccountJson
     usable: AmountJson

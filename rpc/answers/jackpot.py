@@ -8,9 +8,13 @@ from solvent.rpc.answers.basic_types import AccountJson, AmountJson, HashJson
 
 
 class JackpotTermsJson(TypedDict):
-    """The jackpot pot and the terms of witness challenges. One passed audit in ``rarity`` must post a false witness (a
-    forced error). Finding it pays ``multiple`` times the audit fee, up to 10 % of the pot. A commitment costs ``fee``,
-    and holds ``bond`` plus the value of the replay until it is revealed."""
+    """The balance of the pot, and the terms of bets on witnesses. On average, one passed audit in ``rarity`` has a
+    forced error. Finding it pays ``multiple`` times the price of the replay that the witness covers, up to 10 % of the
+    pot.
+
+    ``fee`` is the least that a bet costs, and each further bet on the same witness costs more. A bet also locks a
+    deposit until it is revealed. ``bond`` is the smallest deposit; a costly replay needs more.
+    """
 
     pot: AmountJson
     rarity: int
@@ -20,9 +24,10 @@ class JackpotTermsJson(TypedDict):
 
 
 class OpenWitnessJson(TypedDict):
-    """A witness that can still be challenged. ``phase`` is ``window`` (commitments are accepted) or ``revealing``, and
-    ends at finalized height ``until``. ``commitments`` counts the unrevealed ones. ``forced`` is known once the
-    verifier has revealed its secret."""
+    """A witness that can still be challenged. ``phase`` is ``window`` while whistleblowers can bet, and ``revealing``
+    while they reveal their bets. The phase ends at clock height ``until``. ``commitments`` counts the unrevealed bets.
+    ``forced`` is whether the witness is a forced error; it is null until the verifier has revealed its forcing
+    secret."""
 
     task: HashJson
     verifier: AccountJson

@@ -58,9 +58,10 @@ class SyncStateJson(TypedDict):
     """Sync progress, with heights as JSON numbers, as in Substrate.
 
     ``stage`` is ``synced``, ``connecting`` (no peer has reported its height), ``checkpoint``, ``proofs``, ``state`` or
-    ``blocks``, and ``remainingSeconds`` an estimate for that stage.
-    ``stateDownloaded`` goes from 0 to 1 during a warp sync, and ``missingBlocks`` counts the older blocks that are
-    still to be downloaded after it. ``staleSeconds`` is the best block's age if that is over a minute and 30 slots."""
+    ``blocks``, and ``remainingSeconds`` an estimate for that stage. ``stateDownloaded`` goes from 0 to 1 during a warp
+    sync, and ``missingBlocks`` counts the older blocks that are still to be downloaded after it. A block is stale if it
+    is older than both one minute and 30 slots. ``staleSeconds`` is the best block's age if that block is stale.
+    """
 
     startingBlock: int
     currentBlock: int
@@ -171,9 +172,14 @@ class RulesJson(TypedDict):
 
 
 class TypeJson(TypedDict):
-    """The encoding of a value, as specified on the page about signing. ``items`` are the types of what a ``List`` (one
-    type), a ``Tuple`` (one each) or an ``Either`` (one of them) holds, ``tag`` and ``fields`` those of a ``Record``,
-    ``words`` all that a ``Word`` may be. ``shortest`` and ``longest`` bound a list's items or the bytes."""
+    """The encoding of a value, as specified in docs/reference/encoding.md. Which fields are set depends on ``name``:
+
+    - ``items`` has the type of a ``List``'s items, the type of each item of a ``Tuple``, or the alternatives of an
+      ``Either``.
+    - ``tag`` and ``fields`` describe a ``Record``.
+    - ``words`` has the values that a ``Word`` may take.
+    - ``shortest`` and ``longest`` bound the number of items or bytes.
+    """
 
     name: TypeName
     items: NotRequired[list[TypeJson]]
@@ -212,7 +218,8 @@ class _StorageJson(TypedDict, total=False):
 
 
 class StorageJson(_StorageJson):
-    """A storage item: one ``value`` at ``prefix``, or a ``map`` with entries behind it by ``key``."""
+    """A storage item. A ``value`` is stored at the storage key ``prefix``. Each entry of a ``map`` has a storage key
+    that starts with ``prefix``, and ``key`` is the type of the map's keys."""
 
     name: str
     prefix: BytesJson

@@ -8,9 +8,14 @@ from solvent.rpc.answers.basic_types import AccountJson, AmountJson
 
 
 class ProxyJson(TypedDict):
-    """A key that signs an account's calls of one ``kind``, ``worker`` or ``submitter``. Of its ``cap``, ``spent`` has
-    left the account (less a worker's earnings since), ``atRisk`` is in stakes, bonds and escrows, ``feeReserve`` is
-    kept for the fees of running jobs (0 where a job's lock pays them), and ``left`` is the rest."""
+    """A key that signs an account's calls of one ``kind``, ``worker`` or ``submitter``. ``cap`` is the most that the
+    account can lose through the key. It has four parts:
+
+    - ``spent`` has left the account, less what a worker has earned since.
+    - ``atRisk`` is in stakes, bonds and escrows.
+    - ``feeReserve`` is kept for the transaction fees of running jobs. It is 0 where a job's locked bond pays them.
+    - ``left`` is the rest.
+    """
 
     key: AccountJson
     kind: str

@@ -10,9 +10,14 @@ from solvent.runtime.pallets.blobs import PlacementStatus
 
 
 class BlobQuotaJson(TypedDict):
-    """Limits of uploads, in bytes. Open tasks and recent uploads have ``used`` part of the account's ``quota``. Those
-    of all accounts leave ``room`` of the node's ``capacity``. Of the given blobs, ``covered`` bytes need no more of
-    either. With ``followsDisk``, the free disk sets both limits."""
+    """A node's limits on uploads, in bytes.
+
+    - ``quota`` is the account's limit. ``used`` is what its open tasks and recent uploads take of that limit.
+    - ``capacity`` is the limit for all accounts together. ``room`` is what their open tasks and recent uploads leave
+      free.
+    - ``covered`` is the size of those blobs in ``roots`` that are already counted, and so need no more quota or room.
+    - ``followsDisk`` is true if the free disk space sets both limits.
+    """
 
     quota: int
     used: int
@@ -48,12 +53,19 @@ class SeatJson(TypedDict):
 
 
 class PlacementJson(TypedDict):
-    """Blobs that a committee stores: the checkpoint that ``segment`` starts from or, if that is null, the task's data.
-    ``status`` is ``drawing`` (the committee is being drawn), ``placing`` (it must sign by clock height ``deadline``),
-    ``placed`` (``needed`` holders signed), ``failed`` (too few signed), ``lost`` (too few remain) or ``released`` (the
-    task has ended). Each holder that signed receives ``pay`` on release.
+    """Blobs that a committee stores. They are the checkpoint that ``segment`` starts from or, if ``segment`` is null,
+    the task's data. ``status`` is one of:
 
-    Unless ``indexedFrom`` is 0x0, its events before that block are unknown, and ``opened`` is only an upper bound."""
+    - ``drawing``: the committee is being drawn.
+    - ``placing``: its holders must sign by clock height ``deadline``.
+    - ``placed``: at least ``needed`` holders have signed.
+    - ``failed``: too few signed.
+    - ``lost``: too few remain.
+    - ``released``: the task has ended. Each holder that signed then receives ``pay``.
+
+    If ``indexedFrom`` is above 0x0, events before that block are unknown, and the placement may be older than
+    ``opened``.
+    """
 
     placement: HashJson
     task: HashJson | None
@@ -106,12 +118,17 @@ class HolderReceiptJson(TypedDict):
 
 
 class DemandJson(TypedDict):
-    """A demand for the checkpoint that a segment starts from. ``status`` is ``asked`` (the solver must respond by clock
-    height ``deadline``), ``placing`` (a committee is fetching it), ``delivered`` (it is available), ``withheld`` (the
-    solver lost its proof) or ``void`` (the proof was voided for another reason). If ``byVerifier``, the demander was
-    drawn to audit the segment, and the solver pays the holders.
+    """A demand for the checkpoint that a segment starts from. If ``byVerifier`` is true, the demander was drawn to
+    audit the segment, and the solver pays the holders. ``status`` is one of:
 
-    Unless ``indexedFrom`` is 0x0, its events before that block are unknown, and ``opened`` is only an upper bound."""
+    - ``asked``: the solver must respond by clock height ``deadline``.
+    - ``placing``: a committee is fetching the checkpoint.
+    - ``delivered``: the checkpoint is available.
+    - ``withheld``: the solver did not deliver, and lost its proof.
+    - ``void``: the proof was voided for another reason.
+
+    If ``indexedFrom`` is above 0x0, events before that block are unknown, and the demand may be older than ``opened``.
+    """
 
     task: HashJson
     segment: int

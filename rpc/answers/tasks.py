@@ -52,7 +52,7 @@ ShortageJson = Annotated[ObjectJson, Rendered(Shortage)]
 
 
 class LeftOutJson(TypedDict):
-    """The verifiers that one reason kept out of a draw, and their stake."""
+    """The number and stake of the verifiers that were excluded from a draw for one ``reason``."""
 
     reason: Annotated[str, Word(tasks.Reason)]
     verifiers: AmountJson
@@ -60,8 +60,9 @@ class LeftOutJson(TypedDict):
 
 
 class VerifierPoolJson(TypedDict):
-    """The verifiers that could be drawn and their stake, of all that had a bond. Above 256 verifiers, the figures are
-    extrapolated (``sampled``)."""
+    """The number and stake of the verifiers that could be drawn. ``all_verifiers`` and ``all_stake`` count every
+    verifier that had a bond. Above 256 verifiers, the figures are extrapolated from a sample, and ``sampled`` is
+    true."""
 
     verifiers: AmountJson
     stake: AmountJson
@@ -72,10 +73,12 @@ class VerifierPoolJson(TypedDict):
 
 
 class DrawnPoolJson(TypedDict):
-    """Of all draws for one attempt's proof, the pool with the lowest share. ``required`` is the stake that the task
-    asked for. With ``waited_out``, a draw went ahead with less, because the wait had ended or verifiers had lapsed.
-    Once the task has settled, ``replaced`` is how many drawn verifiers declined, fell silent, missed a deadline or were
-    refuted."""
+    """The worst pool from which a proof's verifiers were drawn: the one with the lowest share of all verifiers' stake.
+
+    ``required`` is the stake that the task asked the pool to have. If ``waited_out`` is true, a draw went ahead with
+    less, because the wait had ended or verifiers' leases had lapsed. Once the task has settled, ``replaced`` is how
+    many drawn verifiers declined, fell silent, missed a deadline or were refuted.
+    """
 
     attempt: AmountJson
     pool: VerifierPoolJson
@@ -85,15 +88,21 @@ class DrawnPoolJson(TypedDict):
 
 
 class TaskSummaryJson(TypedDict):
-    """A task summary. ``step`` and ``loss`` are from the last heartbeat. ``name`` is the submitter's optional label, in
-    printable ASCII. ``cost`` is what has left the escrow, less all refunds, in decimal units. It is negative if a
-    slashed solver paid the submitter more than that, and null if the task was pruned and this node lacks its blocks.
-    ``fees`` is what the submitter has paid besides: for its calls about the task, for storage and for demanded states.
-    It is null if the node's index lacks them.
-    ``kind`` is what the submitter declares by the names of its step scalars.
+    """A task summary.
 
-    ``indexedFrom`` is 0x0 if the node has all of the task's events. Otherwise those before that block are missing from
-    its timeline and loss curve, and from its payments and disputes once the chain has pruned them."""
+    - ``step`` and ``loss`` are from the last heartbeat.
+    - ``name`` is the submitter's optional label, in printable ASCII.
+    - ``kind`` is only the submitter's claim: a task is an ``evaluation`` if its spec's ``scalar_names`` include
+      ``eval.keep``.
+    - ``cost`` is what has left the escrow, less all refunds, as a decimal string of units. It is negative if a slashed
+      solver paid the submitter more than the task cost. It is null if the task was pruned and this node lacks its
+      blocks.
+    - ``fees`` is what the submitter has paid besides: for its calls about the task, for storage and for demanded
+      states. It is null if the node's index lacks these payments.
+    - ``indexedFrom`` is 0x0 if the node has all of the task's events. Otherwise, events before that block are missing
+      from the timeline and the loss curve. Once the chain has pruned the task, they are also missing from its payments
+      and disputes.
+    """
 
     task: HashJson
     name: str | None
@@ -138,9 +147,9 @@ class ProgramFiguresJson(TypedDict):
 
 
 class AuditJson(TypedDict):
-    """A verifier's audit: the segments that it drew, and those that it found wrong. Heights are finalized heights. Its
-    ``witness`` is ``proven`` once it can no longer be refuted. If the witness is a forced error, finding it pays
-    ``jackpot``."""
+    """A verifier's audit: the segments that it drew, and those that it found wrong. ``accepted`` is the block in which
+    the verifier accepted, and ``deadline`` is a clock height. The ``witness`` is ``proven`` once it can no longer be
+    refuted. If the witness is a forced error, finding it pays ``jackpot``."""
 
     verifier: AccountJson
     status: Annotated[str, Word(AuditStatus)]
@@ -159,9 +168,12 @@ class SegmentJson(TypedDict):
     """A segment between two checkpoints, and the verifiers that passed or failed it. Segment 0 is the initialisation,
     if the task has one. ``firstStep`` is a step of the task's schedule.
 
-    In a tolerant task, ``magnitude`` is the size of the segment's update, as the solver claims it. ``required`` is why
-    every verifier must audit the segment: it has one of the ``largest`` updates, precedes a ``standstill`` (a zero
-    update), or a report on it was ``refuted``.
+    In a tolerant task, ``magnitude`` is the size of the segment's update, as the solver claims it. If every verifier
+    must audit the segment, ``required`` gives the reason:
+
+    - ``largest``: it has one of the largest updates.
+    - ``standstill``: it precedes a segment whose update is zero.
+    - ``refuted``: a report on it was refuted.
     """
 
     segment: int
@@ -215,10 +227,11 @@ class ReportJson(TypedDict):
 
 
 class ProfileJson(TypedDict):
-    """The latest noise calibration of a tolerant task, by ``verifier``. ``distance`` is the divergence that rounding
-    alone causes between replays of the first segment, and ``threshold`` is the tolerance, in parts per 10^9 of the
-    segment's update. Both refer to the ``tensor`` that is closest to failing or, if that is null, to the whole state.
-    These fields and ``fit`` are null until there is a report, which can be disputed until ``until``."""
+    """The latest profile of a tolerant task, by ``verifier``. ``distance`` is the divergence that rounding alone causes
+    between replays of the first segment, and ``threshold`` is the tolerance, in parts per 10^9 of the segment's update.
+    Both refer to the ``tensor`` that is closest to failing or, if that is null, to the whole state. ``fit`` is whether
+    the noise is small enough for tolerant mode. All four fields are null until the verifier has reported. Its report
+    can be disputed before clock height ``until``."""
 
     verifier: AccountJson
     status: Annotated[str, Word(ProfileStatus)]
@@ -247,8 +260,9 @@ class MadeOfJson(TypedDict):
 
 
 class OriginJson(TypedDict):
-    """A task in a merge graph, ``distance`` merges away from the requested one. ``footing`` is the status of its source
-    tasks."""
+    """A task in a merge graph, ``distance`` merges away from the requested one. ``footing`` is ``proven`` if all its
+    source tasks have settled in the states that were merged, ``open`` if some have yet to settle, and ``fallen`` if one
+    never will."""
 
     task: HashJson
     name: str | None
@@ -320,13 +334,18 @@ Outlook = Literal["replacement", "no_other", "deadline"]
 
 
 class SilenceJson(TypedDict):
-    """A worker that should accept or compute, and is overdue with its renewal. It was last seen at ``since``.
+    """A worker that should accept or compute a task, but is late in renewing its lease. It was last seen at ``since``.
+    ``outlook`` is one of:
 
-    With the ``outlook`` ``replacement``, it loses the job at clock height ``until``, unless it returns or no other
-    worker qualifies by then. Otherwise ``until`` is its deadline: ``no_other`` worker qualifies now, or only the
-    ``deadline`` applies, as before it has accepted, in a task's last attempt or during a demand. ``secondsLeft``
-    assumes that the clock advances at the rate of the latest blocks, or once a slot if the node lacks them.
-    It is 0 while a replacement waits for the chain's next check."""
+    - ``replacement``: the worker loses the job at clock height ``until``. It keeps the job if it returns first, or if
+      no other worker qualifies by then.
+    - ``no_other``: no other worker qualifies now. ``until`` is the job's deadline.
+    - ``deadline``: the worker is not replaced early, and ``until`` is the job's deadline. This holds, for example,
+      before it has accepted, in a task's last attempt, and during a demand.
+
+    ``secondsLeft`` estimates the time to ``until`` from the rate of the latest blocks. If the node lacks those blocks,
+    it assumes one block a slot. The value is 0 while a replacement waits for the chain's next check.
+    """
 
     account: AccountJson
     role: Annotated[str, Word(Role)]
@@ -337,8 +356,8 @@ class SilenceJson(TypedDict):
 
 
 class TaskDetailJson(StoredTaskJson):
-    """A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its
-    model. These need the index. ``silences`` is the result of `tasks_silences`."""
+    """A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its model.
+    These three lists need the index. ``silences`` is the result of `tasks_silences`."""
 
     continuedBy: list[HashJson]
     evaluatedBy: list[HashJson]
@@ -350,12 +369,16 @@ ScoreStatus = Literal["scored", "computing", "unsettled", "private", "unavailabl
 
 
 class ScoreJson(TypedDict):
-    """An evaluation's score. If it is ``scored``, ``metrics`` are those of `solvent.evaluate`, the main one first; one
-    that is not finite is null. While the node is ``computing`` them, ask again.
+    """An evaluation's score. ``status`` is one of:
 
-    The results of a ``private`` task are encrypted. They are ``unavailable`` if the node cannot read or fetch them, as
-    after their eviction, and ``too_large`` in a file above 256 MiB. They are ``invalid`` if the task is not exact, or
-    the solver's file is not the settled state with a result for every row."""
+    - ``scored``: ``metrics`` are those of `solvent.evaluate`, the main one first. A metric that is not finite is null.
+    - ``computing``: the node is computing the metrics; ask again.
+    - ``unsettled``: the task has not settled.
+    - ``private``: the task's results are encrypted.
+    - ``unavailable``: the node cannot read or fetch the results, for example because their file was deleted.
+    - ``too_large``: the results are in a file above 256 MiB.
+    - ``invalid``: the task is not exact, or the solver's file is not the settled state with a result for every row.
+    """
 
     status: ScoreStatus
     scorer: str | None

@@ -43,10 +43,11 @@ def invalid(error: InvalidExtrinsic) -> RpcError:
 
 @TABLE.method("author_submitExtrinsic", extrinsic=HEX, senderKey=optional(HEX))
 def submit_extrinsic(node: NodeView, extrinsic: bytes, senderKey: bytes | None = None) -> HashJson:
-    """Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending.
-    Programs that share an account each pass a random `senderKey` of up to 32 bytes. The extrinsic then replaces no
-    pending one. If this node has recently accepted the same bytes with a key, the error's `data.isRepeat` says
-    whether that was the same key."""
+    """Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. If
+    several programs share an account, each should pass its own random `senderKey` of up to 32 bytes. With a
+    `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce. Such a call can fail because
+    this node has recently accepted the same bytes with a `senderKey`. The error's `data.isRepeat` is then true if the
+    two keys are equal, which means that your program sent both."""
     if senderKey is not None and not 0 < len(senderKey) <= MAX_SENDER_KEY_BYTES:
         raise InvalidParameter("senderKey", f"expected 1 to {MAX_SENDER_KEY_BYTES} bytes, got {len(senderKey)}")
     try:
@@ -117,7 +118,8 @@ def has_key(node: NodeView, publicKey: bytes) -> bool:
 
 @TABLE.method("author_hasSessionKeys", unsafe=True, sessionKeys=HEX)
 def has_session_keys(node: NodeView, sessionKeys: bytes) -> bool:
-    """Return whether this node has the session keys that `author_rotateKeys` returned. A validator has a single one."""
+    """Return whether this node has the session keys that `author_rotateKeys` returned. A Solvent validator uses only
+    one session key at a time."""
     return sessionKeys in node.session_keys()
 
 

@@ -45,14 +45,15 @@ def terms(node: NodeView) -> StorageTermsJson:
 
 @TABLE.method("blobs_wanted", roots=list_of(HASH, MAX_PAGE))
 def list_wanted(node: NodeView, roots: list[bytes]) -> list[HashJson]:
-    """Return those of the given blobs that clients or peers requested from this node and that it lacks. Anyone who has
-    one may upload it, so solvers can keep checkpoints locally until they are needed."""
+    """Return which of the blobs in ``roots`` this node lacks and has been asked for, by clients or peers. Anyone who
+    has such a blob may upload it. So a solver can keep its checkpoints locally until they are needed."""
     return [hex_of(root) for root in node.blobs.wanted.among(roots)]
 
 
 @TABLE.method("blobs_quota", account=ACCOUNT, roots=optional(list_of(HASH, MAX_QUOTA_ROOTS)))
 def get_quota(node: NodeView, account: bytes, roots: list[bytes] | None) -> BlobQuotaJson:
-    """Return how much an account or proxy key may upload to this node. ``roots`` are blobs that it means to upload."""
+    """Return how much an account or proxy key may upload to this node. ``roots`` are the blobs that the account plans
+    to upload."""
     store = node.blobs
     return {
         "quota": store.quota(),

@@ -66,8 +66,8 @@ def get_genesis(node: NodeView) -> ObjectJson:
 
 @TABLE.method("chain_getSpec")
 def get_spec(node: NodeView) -> ObjectJson:
-    """Return the genesis file for a node that joins the network. Its ``bootnodes`` start with this node; an address of
-    all interfaces, such as 0.0.0.0, stands for the host that was asked."""
+    """Return the genesis file for a node that joins the network. Its ``bootnodes`` start with this node. If an address
+    there is a wildcard, such as 0.0.0.0, use the host to which you sent this request."""
     return {**node.genesis, "bootnodes": list(node.bootnodes())}
 
 

@@ -271,9 +271,9 @@ def _page_of_blocks(
 
 @TABLE.method("explorer_block", block=NUMBER_OR_HASH)
 def block(node: NodeView, block: int | bytes) -> BlockDetailJson | None:
-    """Return a block by number or hash, with all its extrinsics and events, or null if there is none. Check
-    ``unexecuted``: after a warp sync, the node lacks the results of earlier blocks. Fails if the block may be one that
-    this node does not store."""
+    """Return a block by number or hash, with all its extrinsics and events, or null if there is none. For a block that
+    the node downloaded after a warp sync, it lacks the results, and ``unexecuted`` is set. If the block may be older
+    than the node's oldest block, the call fails instead of returning null."""
     ledger = node.ledger
     hash_ = block if isinstance(block, bytes) else ledger.hash_at(block)
     if hash_ is None:
@@ -296,9 +296,9 @@ def block(node: NodeView, block: int | bytes) -> BlockDetailJson | None:
 
 @TABLE.method("explorer_extrinsic", hash=HASH)
 def extrinsic(node: NodeView, hash: bytes) -> ExtrinsicJson | PendingJson | None:
-    """Return an included or pending signed extrinsic by hash, or null if there is none. If the index does not cover the
-    whole chain, the call fails instead of returning null. It also fails if the hash may be in a pruned block, or is in
-    one that the node has not executed: use `explorer_storedExtrinsic` for that."""
+    """Return an included or pending signed extrinsic by hash, or null if there is none. The call fails instead of
+    returning null if the index does not cover the whole chain, or if the extrinsic may be in a pruned block. It also
+    fails if the node has not executed the extrinsic's block: `explorer_storedExtrinsic` finds such an extrinsic."""
     indexes = require_index(node)
     place = indexes.extrinsic(hash)
     if place is not None:

@@ -16,7 +16,8 @@ TABLE = MethodTable()
 
 @TABLE.method("proxy_list", account=ACCOUNT)
 def list_proxies(node: NodeView, account: bytes) -> list[ProxyJson]:
-    """List an account's proxies with the use of their caps."""
+    """List an account's proxies: keys that may sign some of its calls. Each entry shows how much of the proxy's
+    spending limit (cap) is used."""
     state = node.ledger.state()
     return [_render(state, account, proxy) for proxy in caps.PROXIES.get(state, account) or ()]
 

@@ -57,9 +57,9 @@ FUNCTIONS: dict[str, Callable[[State, Header, bytes], Any]] = {
 
 @TABLE.method("state_call", method=TEXT, data=HEX, at=optional(HASH))
 def state_call(node: NodeView, method: str, data: bytes, at: bytes | None) -> BytesJson:
-    """Call a runtime function and return its encoded result. ``Core_version`` takes no data,
-    ``AccountNonceApi_account_nonce`` an encoded account, ``TransactionPaymentApi_query_info`` and
-    ``TaggedTransactionQueue_validate_transaction`` an extrinsic."""
+    """Call a runtime function and return its encoded result. For ``Core_version``, ``data`` is empty. For
+    ``AccountNonceApi_account_nonce``, it is an encoded account. For ``TransactionPaymentApi_query_info`` and
+    ``TaggedTransactionQueue_validate_transaction``, it is an extrinsic."""
     if method.startswith("Metadata_"):
         raise InvalidParameter("method", NOT_SCALE)
     function = FUNCTIONS.get(method)
@@ -92,7 +92,7 @@ def dry_run(node: NodeView, extrinsic: bytes, at: bytes | None) -> DryRunJson:
 def try_extrinsic(node: NodeView, extrinsic: bytes) -> DryRunJson:
     """Dry-run a signed extrinsic in the next block, after its signer's pending extrinsics. Return its error or events,
     and its fee. Nothing is stored or gossiped. A node that serves only safe methods spends at most 10 % of its time on
-    dry runs, and a quarter of that per address; beyond that, the call fails with -32999."""
+    dry runs, and 2.5 % on those from one IP address. Beyond either limit, the call fails with -32999."""
     state, parent = _block(node, None)
     try:
         rules = rules_of_block(state, parent.number + 1, node.ledger.upgrades)

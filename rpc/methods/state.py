@@ -68,8 +68,9 @@ def get_read_proof(node: NodeView, keys: list[bytes], at: bytes | None) -> ReadP
 
 @TABLE.method("state_getMetadata", at=optional(HASH))
 def get_metadata(node: NodeView, at: bytes | None = None) -> MetadataJson:
-    """Return the runtime's pallets with their calls, storage, events, errors and constants, as JSON. Substrate's
-    clients pass ``at`` and expect SCALE, so a request with it is refused."""
+    """Return the runtime's pallets with their calls, storage, events, errors and constants, as JSON. Leave out ``at``:
+    the node refuses a request that has it, because such requests come from Substrate's clients, which expect the SCALE
+    encoding."""
     if at is not None:
         raise InvalidParameter("at", f"there is no metadata by block. {NOT_SCALE}")
     return build_metadata(system.parameters(node.ledger.state()))

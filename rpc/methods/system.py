@@ -53,8 +53,8 @@ def chain_type(node: NodeView) -> Literal["Development", "Live"]:
 
 @TABLE.method("system_rules")
 def rules(node: NodeView) -> RulesJson:
-    """Return the active runtime version and the scheduled runtime upgrades. A node that lacks a version stops at its
-    first block and keeps its data."""
+    """Return the active runtime version and the scheduled runtime upgrades. A node that does not support a version
+    stops at the first block of that version, and keeps its data."""
     state, head = node.ledger.state(), node.ledger.head_number
     version = system.RUNTIME_VERSION.get(state)
     return {
@@ -84,8 +84,8 @@ def properties(node: NodeView) -> PropertiesJson:
 
 @TABLE.method("system_health")
 def health(node: NodeView) -> HealthJson:
-    """Return the number of peers, whether the node is syncing, and whether it should have peers. A node without
-    peers counts as syncing while its finalized block is stale."""
+    """Return the number of peers, whether the node is syncing, and whether it should have peers. A node without peers
+    counts as syncing while its last finalized block is stale (see `SyncState`)."""
     return {"peers": node.peer_count(), "isSyncing": node.is_syncing(), "shouldHavePeers": not node.is_development}
 
 

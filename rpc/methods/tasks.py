@@ -68,9 +68,10 @@ def estimate(
     submitter: bytes | None = None,
     allowlist: list[bytes] | None = None,
 ) -> EstimateJson:
-    """Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow, and the
-    verifiers that could be drawn now to audit it. Takes the encoded spec and programs, the encoded `Options` of
-    `tasks.submit_with_options`, the submitter, and a private task's readers."""
+    """Return the itemized cost of a task at its price limit, and the verifiers that could be drawn now to audit it.
+    `tasks.submit` would put this cost in escrow. ``spec``, ``program`` and ``initProgram`` are encoded. ``options`` is
+    the encoded `Options` of `tasks.submit_with_options`. ``allowlist`` has the accounts that may read a private
+    task."""
     state = node.ledger.state()
     network, rules = system.parameters(state), system.RUNTIME_VERSION.get(state)
     try:
@@ -140,22 +141,25 @@ def get_task(node: NodeView, task: bytes) -> TaskDetailJson | None:
 
 @TABLE.method("tasks_silences", task=HASH)
 def get_silences(node: NodeView, task: bytes) -> list[SilenceJson]:
-    """List a task's silent workers that should accept or compute, and whether they will be replaced. Only workers
-    of runtime version 7 or later are known to be silent, and none on a chain with one author."""
+    """List the workers that should accept or compute a task but seem to be offline (silent), and whether they will be
+    replaced. The chain notices this only for workers of runtime version 7 or later, and never on a development
+    chain."""
     return list_silences(node.ledger, node.ledger.state(), task)
 
 
 @TABLE.method("tasks_score", task=HASH)
 def get_score(node: NodeView, task: bytes) -> ScoreJson | None:
-    """Return an evaluation's metrics, or null if the task is unknown or no evaluation. The node computes them from the
-    results in the settled state. It does not check the submitter's program or rows; `solvent verify` does that."""
+    """Return an evaluation's metrics, or null if the task is unknown or is not an evaluation. The node computes the
+    metrics from the results in the settled task's final state. It does not check the submitter's program or rows;
+    `solvent verify` does that."""
     return node.scores.get(task)
 
 
 @TABLE.method("tasks_origins", task=HASH)
 def list_origins(node: NodeView, task: bytes) -> list[OriginJson]:
-    """List a task that merges other tasks' models, those tasks, their sources, and so on: at most 256, nearest first.
-    The list is empty for a task that merges nothing."""
+    """List the tasks whose models were merged into a task's model, as in data-parallel training. The list starts with
+    the task itself, followed by its sources, then their sources, and so on, up to 256 tasks. It is empty for a task
+    that merges nothing."""
     return origins_of(node.ledger.state(), task)
 
 
@@ -185,8 +189,8 @@ def timeline(node: NodeView, task: bytes, limit: int | None, cursor: bytes | Non
 
 @TABLE.method("tasks_progress", task=HASH)
 def progress(node: NodeView, task: bytes) -> list[PointJson]:
-    """Return a task's loss curve from the solvers' heartbeats, oldest first, with at most 2000 points. Of the
-    heartbeats before the task's ``indexedFrom``, the node knows at most the last."""
+    """Return a task's loss curve from the solvers' heartbeats, oldest first, with at most 2000 points. Heartbeats from
+    before the task's ``indexedFrom`` are missing, except perhaps the last, which the chain's state keeps."""
     indexes = require_index(node)
     prefix = b"g" + task
     rows = list(islice(indexes.rows(prefix, newest_first=False), MAX_HEARTBEATS))
@@ -220,7 +224,8 @@ def _point(place: bytes, beat: Heartbeat) -> PointJson:
 
 @TABLE.method("tasks_program", program=HASH, offset=optional(NUMBER), limit=optional(COUNT))
 def program(node: NodeView, program: bytes, offset: int | None = None, limit: int | None = None) -> ProgramJson | None:
-    """Return a program's graph (inputs, nodes, types and operation counts), or null if it is unknown. With `offset`
-    (default 0) or `limit` (default 1000), each of its four lists has only that range. A program of more than 16,384
-    nodes, 4,096 inputs or 1 MiB needs one of them."""
+    """Return a program's graph (inputs, nodes, types and operation counts), or null if it is unknown. If you pass
+    `offset` (default 0) or `limit` (default 1000), the lists ``inputs``, ``nodes``, ``state`` and ``metrics`` each have
+    only that range. For a program of more than 16,384 nodes, 4,096 inputs or 1 MiB, you must pass `offset` or
+    `limit`."""
     return render_program(node.ledger.state(), program, offset, limit)

@@ -121,8 +121,10 @@ def _render_takings(totals: Takings | None) -> TakingsJson | None:
 @TABLE.method("workers_earnings", account=ACCOUNT, limit=LIMIT, cursor=CURSOR)
 def list_earnings(node: NodeView, account: bytes, limit: int | None, cursor: bytes | None) -> PageJson[EarningJson]:
     """List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
-    Entries with the role ``storage`` count as fees in all totals. ``feeFor`` says which: ``storage`` by holders,
-    ``bets`` on witnesses, or ``duties``, whose transaction fees it paid in advance, on a tab or out of a bond."""
+    An entry with the role ``storage`` is a fee that the account paid, and counts as a fee in all totals. Its ``feeFor``
+    is ``storage`` for holders' pay, ``bets`` for bets on witnesses, or ``duties`` for the transaction fees of calls
+    that the chain requires of a worker. Those transaction fees are paid in advance, when the job ends, or out of a
+    bond."""
     indexes = require_index(node)
 
     def show(key: bytes, _: bytes) -> EarningJson:

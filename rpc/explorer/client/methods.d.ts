@@ -11,7 +11,10 @@ export type Integer = number | bigint | string;
 export interface MethodTypes {
   /** Return whether this node signs with the session key that has this public key. */
   "author_hasKey": { params: [publicKey: string] | { publicKey: string }; result: boolean };
-  /** Return whether this node has the session keys that `author_rotateKeys` returned. A validator has a single one. */
+  /**
+   * Return whether this node has the session keys that `author_rotateKeys` returned. A Solvent validator uses only one
+   * session key at a time.
+   */
   "author_hasSessionKeys": { params: [sessionKeys: string] | { sessionKeys: string }; result: boolean };
   /** List the encoded extrinsics in the transaction pool, at most 1000. */
   "author_pendingExtrinsics": { params: []; result: Array<string> };
@@ -31,16 +34,17 @@ export interface MethodTypes {
    */
   "author_rotateKeysWithOwner": { params: [owner: string] | { owner: string }; result: Rotated };
   /**
-   * Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. Programs
-   * that share an account each pass a random `senderKey` of up to 32 bytes. The extrinsic then replaces no pending
-   * one. If this node has recently accepted the same bytes with a key, the error's `data.isRepeat` says whether that
-   * was the same key.
+   * Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. If
+   * several programs share an account, each should pass its own random `senderKey` of up to 32 bytes. With a
+   * `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce. Such a call can fail
+   * because this node has recently accepted the same bytes with a `senderKey`. The error's `data.isRepeat` is then
+   * true if the two keys are equal, which means that your program sent both.
    */
   "author_submitExtrinsic": { params: [extrinsic: string, senderKey?: string | null] | { extrinsic: string; senderKey?: string | null }; result: string };
   /**
    * Dry-run a signed extrinsic in the next block, after its signer's pending extrinsics. Return its error or events,
    * and its fee. Nothing is stored or gossiped. A node that serves only safe methods spends at most 10 % of its time
-   * on dry runs, and a quarter of that per address; beyond that, the call fails with -32999.
+   * on dry runs, and 2.5 % on those from one IP address. Beyond either limit, the call fails with -32999.
    */
   "author_tryExtrinsic": { params: [extrinsic: string] | { extrinsic: string }; result: DryRun };
   /** End a subscription created by `author_submitAndWatchExtrinsic`, and return whether it existed. */
@@ -56,7 +60,10 @@ export interface MethodTypes {
   "blobs_placement": { params: [placement: string] | { placement: string }; result: PlacementDetail | null };
   /** List current and past placements of task data and demanded checkpoints, newest first. */
   "blobs_placements": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfPlacement };
-  /** Return how much an account or proxy key may upload to this node. `roots` are blobs that it means to upload. */
+  /**
+   * Return how much an account or proxy key may upload to this node. `roots` are the blobs that the account plans to
+   * upload.
+   */
   "blobs_quota": { params: [account: string, roots?: Array<string> | null] | { account: string; roots?: Array<string> | null }; result: BlobQuota };
   /** List the receipts that a holder has signed, newest first, each with its placement's status. */
   "blobs_receipts": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfHolderReceipt };
@@ -65,8 +72,8 @@ export interface MethodTypes {
   /** End a subscription created by `blobs_subscribeWanted`, and return whether it existed. */
   "blobs_unsubscribeWanted": { params: [subscription: string] | { subscription: string }; result: boolean };
   /**
-   * Return those of the given blobs that clients or peers requested from this node and that it lacks. Anyone who has
-   * one may upload it, so solvers can keep checkpoints locally until they are needed.
+   * Return which of the blobs in `roots` this node lacks and has been asked for, by clients or peers. Anyone who has
+   * such a blob may upload it. So a solver can keep its checkpoints locally until they are needed.
    */
   "blobs_wanted": { params: [roots: Array<string>] | { roots: Array<string> }; result: Array<string> };
   /**
@@ -91,8 +98,8 @@ export interface MethodTypes {
   /** Return a header by block hash (default: the best block), or null if it is unknown. */
   "chain_getHeader": { params: [hash?: string | null] | { hash?: string | null }; result: Header | null };
   /**
-   * Return the genesis file for a node that joins the network. Its `bootnodes` start with this node; an address of all
-   * interfaces, such as 0.0.0.0, stands for the host that was asked.
+   * Return the genesis file for a node that joins the network. Its `bootnodes` start with this node. If an address
+   * there is a wildcard, such as 0.0.0.0, use the host to which you sent this request.
    */
   "chain_getSpec": { params: []; result: { [name: string]: unknown } };
   /** End a subscription created by `chain_subscribeFinalizedHeads`, and return whether it existed. */
@@ -122,9 +129,9 @@ export interface MethodTypes {
    */
   "explorer_accountHistory": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfHistoryItem };
   /**
-   * Return a block by number or hash, with all its extrinsics and events, or null if there is none. Check
-   * `unexecuted`: after a warp sync, the node lacks the results of earlier blocks. Fails if the block may be one that
-   * this node does not store.
+   * Return a block by number or hash, with all its extrinsics and events, or null if there is none. For a block that
+   * the node downloaded after a warp sync, it lacks the results, and `unexecuted` is set. If the block may be older
+   * than the node's oldest block, the call fails instead of returning null.
    */
   "explorer_block": { params: [block: number | string | string] | { block: number | string | string }; result: BlockDetail | null };
   /** List the blocks of the best chain that this node has executed, newest first. */
@@ -132,9 +139,9 @@ export interface MethodTypes {
   /** List events, newest first, optionally only those of a pallet or of one kind, such as `balances.Transferred`. */
   "explorer_events": { params: [kind?: string | null, limit?: number | null, cursor?: string | null] | { kind?: string | null; limit?: number | null; cursor?: string | null }; result: PageOfEvent };
   /**
-   * Return an included or pending signed extrinsic by hash, or null if there is none. If the index does not cover the
-   * whole chain, the call fails instead of returning null. It also fails if the hash may be in a pruned block, or is
-   * in one that the node has not executed: use `explorer_storedExtrinsic` for that.
+   * Return an included or pending signed extrinsic by hash, or null if there is none. The call fails instead of
+   * returning null if the index does not cover the whole chain, or if the extrinsic may be in a pruned block. It also
+   * fails if the node has not executed the extrinsic's block: `explorer_storedExtrinsic` finds such an extrinsic.
    */
   "explorer_extrinsic": { params: [hash: string] | { hash: string }; result: Extrinsic | Pending | null };
   /**
@@ -218,23 +225,27 @@ export interface MethodTypes {
   "proofs_get": { params: [task: string] | { task: string }; result: Proof | null };
   /** List the verifiers' per-segment reports on a tolerant task's latest proof. The list is empty for an exact task. */
   "proofs_reports": { params: [task: string] | { task: string }; result: Array<Report> };
-  /** List an account's proxies with the use of their caps. */
+  /**
+   * List an account's proxies: keys that may sign some of its calls. Each entry shows how much of the proxy's spending
+   * limit (cap) is used.
+   */
   "proxy_list": { params: [account: string] | { account: string }; result: Array<Proxy> };
   /** Return the OpenRPC document of all methods. */
   "rpc.discover": { params: []; result: { [name: string]: unknown } };
   /** List all methods with their parameters. */
   "rpc_methods": { params: []; result: Methods };
   /**
-   * Call a runtime function and return its encoded result. `Core_version` takes no data,
-   * `AccountNonceApi_account_nonce` an encoded account, `TransactionPaymentApi_query_info` and
-   * `TaggedTransactionQueue_validate_transaction` an extrinsic.
+   * Call a runtime function and return its encoded result. For `Core_version`, `data` is empty. For
+   * `AccountNonceApi_account_nonce`, it is an encoded account. For `TransactionPaymentApi_query_info` and
+   * `TaggedTransactionQueue_validate_transaction`, it is an extrinsic.
    */
   "state_call": { params: [method: string, data: string, at?: string | null] | { method: string; data: string; at?: string | null }; result: string };
   /** List up to `count` storage keys that start with `prefix` and come after `startKey`, in ascending order. */
   "state_getKeysPaged": { params: [prefix: string, count: number, startKey?: string | null, at?: string | null] | { prefix: string; count: number; startKey?: string | null; at?: string | null }; result: Array<string> };
   /**
-   * Return the runtime's pallets with their calls, storage, events, errors and constants, as JSON. Substrate's clients
-   * pass `at` and expect SCALE, so a request with it is refused.
+   * Return the runtime's pallets with their calls, storage, events, errors and constants, as JSON. Leave out `at`: the
+   * node refuses a request that has it, because such requests come from Substrate's clients, which expect the SCALE
+   * encoding.
    */
   "state_getMetadata": { params: [at?: string | null] | { at?: string | null }; result: Metadata };
   /**
@@ -262,7 +273,7 @@ export interface MethodTypes {
   "system_dryRun": { params: [extrinsic: string, at?: string | null] | { extrinsic: string; at?: string | null }; result: DryRun };
   /**
    * Return the number of peers, whether the node is syncing, and whether it should have peers. A node without peers
-   * counts as syncing while its finalized block is stale.
+   * counts as syncing while its last finalized block is stale (see `SyncState`).
    */
   "system_health": { params: []; result: Health };
   /** List the multiaddresses at which other nodes can reach this one. */
@@ -278,8 +289,8 @@ export interface MethodTypes {
   /** Return the token's symbol and decimals, and the address format. */
   "system_properties": { params: []; result: Properties };
   /**
-   * Return the active runtime version and the scheduled runtime upgrades. A node that lacks a version stops at its
-   * first block and keeps its data.
+   * Return the active runtime version and the scheduled runtime upgrades. A node that does not support a version stops
+   * at the first block of that version, and keeps its data.
    */
   "system_rules": { params: []; result: Rules };
   /** Return the node's starting block, its best block, and the best block that most peers report. */
@@ -289,9 +300,9 @@ export interface MethodTypes {
   /** List the workers of `solvent dev --workers`. Other nodes have none. */
   "system_workers": { params: []; result: Array<OwnWorker> };
   /**
-   * Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow, and the
-   * verifiers that could be drawn now to audit it. Takes the encoded spec and programs, the encoded `Options` of
-   * `tasks.submit_with_options`, the submitter, and a private task's readers.
+   * Return the itemized cost of a task at its price limit, and the verifiers that could be drawn now to audit it.
+   * `tasks.submit` would put this cost in escrow. `spec`, `program` and `initProgram` are encoded. `options` is the
+   * encoded `Options` of `tasks.submit_with_options`. `allowlist` has the accounts that may read a private task.
    */
   "tasks_estimate": { params: [spec: string, program: string, initProgram: string, options?: string | null, submitter?: string | null, allowlist?: Array<string> | null] | { spec: string; program: string; initProgram: string; options?: string | null; submitter?: string | null; allowlist?: Array<string> | null }; result: Estimate };
   /**
@@ -302,29 +313,31 @@ export interface MethodTypes {
   /** List tasks, newest first, optionally filtered by status and submitter. */
   "tasks_list": { params: [status?: "profiling" | "pooled" | "assigned" | "training" | "proved" | "auditing" | "disputed" | "settled" | "failed" | "cancelled" | "expired" | null, submitter?: string | null, limit?: number | null, cursor?: string | null] | { status?: "profiling" | "pooled" | "assigned" | "training" | "proved" | "auditing" | "disputed" | "settled" | "failed" | "cancelled" | "expired" | null; submitter?: string | null; limit?: number | null; cursor?: string | null }; result: PageOfTaskSummary };
   /**
-   * List a task that merges other tasks' models, those tasks, their sources, and so on: at most 256, nearest first.
-   * The list is empty for a task that merges nothing.
+   * List the tasks whose models were merged into a task's model, as in data-parallel training. The list starts with
+   * the task itself, followed by its sources, then their sources, and so on, up to 256 tasks. It is empty for a task
+   * that merges nothing.
    */
   "tasks_origins": { params: [task: string] | { task: string }; result: Array<Origin> };
   /**
-   * Return a program's graph (inputs, nodes, types and operation counts), or null if it is unknown. With `offset`
-   * (default 0) or `limit` (default 1000), each of its four lists has only that range. A program of more than 16,384
-   * nodes, 4,096 inputs or 1 MiB needs one of them.
+   * Return a program's graph (inputs, nodes, types and operation counts), or null if it is unknown. If you pass
+   * `offset` (default 0) or `limit` (default 1000), the lists `inputs`, `nodes`, `state` and `metrics` each have only
+   * that range. For a program of more than 16,384 nodes, 4,096 inputs or 1 MiB, you must pass `offset` or `limit`.
    */
   "tasks_program": { params: [program: string, offset?: number | string | null, limit?: number | null] | { program: string; offset?: number | string | null; limit?: number | null }; result: Program | null };
   /**
-   * Return a task's loss curve from the solvers' heartbeats, oldest first, with at most 2000 points. Of the heartbeats
-   * before the task's `indexedFrom`, the node knows at most the last.
+   * Return a task's loss curve from the solvers' heartbeats, oldest first, with at most 2000 points. Heartbeats from
+   * before the task's `indexedFrom` are missing, except perhaps the last, which the chain's state keeps.
    */
   "tasks_progress": { params: [task: string] | { task: string }; result: Array<Point> };
   /**
-   * Return an evaluation's metrics, or null if the task is unknown or no evaluation. The node computes them from the
-   * results in the settled state. It does not check the submitter's program or rows; `solvent verify` does that.
+   * Return an evaluation's metrics, or null if the task is unknown or is not an evaluation. The node computes the
+   * metrics from the results in the settled task's final state. It does not check the submitter's program or rows;
+   * `solvent verify` does that.
    */
   "tasks_score": { params: [task: string] | { task: string }; result: Score | null };
   /**
-   * List a task's silent workers that should accept or compute, and whether they will be replaced. Only workers of
-   * runtime version 7 or later are known to be silent, and none on a chain with one author.
+   * List the workers that should accept or compute a task but seem to be offline (silent), and whether they will be
+   * replaced. The chain notices this only for workers of runtime version 7 or later, and never on a development chain.
    */
   "tasks_silences": { params: [task: string] | { task: string }; result: Array<Silence> };
   /** List a task's events, oldest first: assignments, heartbeats, proofs, audits, disputes and payments. */
@@ -333,8 +346,9 @@ export interface MethodTypes {
   "tasks_unsubscribeTimeline": { params: [subscription: string] | { subscription: string }; result: boolean };
   /**
    * List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
-   * Entries with the role `storage` count as fees in all totals. `feeFor` says which: `storage` by holders, `bets` on
-   * witnesses, or `duties`, whose transaction fees it paid in advance, on a tab or out of a bond.
+   * An entry with the role `storage` is a fee that the account paid, and counts as a fee in all totals. Its `feeFor`
+   * is `storage` for holders' pay, `bets` for bets on witnesses, or `duties` for the transaction fees of calls that
+   * the chain requires of a worker. Those transaction fees are paid in advance, when the job ends, or out of a bond.
    */
   "workers_earnings": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfEarning };
   /** Return an account's record in each worker role, and its unbonding funds. */
@@ -1008,8 +1022,9 @@ export interface Ancestor { task: string; mode: string; firstStep: number; steps
 export interface Assurance { level: string; detection: string; loss: string; deterred: string; text: string }
 
 /**
- * A verifier's audit: the segments that it drew, and those that it found wrong. Heights are finalized heights. Its
- * `witness` is `proven` once it can no longer be refuted. If the witness is a forced error, finding it pays `jackpot`.
+ * A verifier's audit: the segments that it drew, and those that it found wrong. `accepted` is the block in which the
+ * verifier accepted, and `deadline` is a clock height. The `witness` is `proven` once it can no longer be refuted. If
+ * the witness is a forced error, finding it pays `jackpot`.
  * - `status`: drawn, accepted, opened, passed, failed, disputing, accusing, sealed, called, confirmed, replaced,
  *   voided; later releases may add values
  */
@@ -1019,9 +1034,10 @@ export interface Audit { verifier: string; status: string; accepted: string; dea
 export interface Blob { root: string; size: string }
 
 /**
- * Limits of uploads, in bytes. Open tasks and recent uploads have `used` part of the account's `quota`. Those of all
- * accounts leave `room` of the node's `capacity`. Of the given blobs, `covered` bytes need no more of either. With
- * `followsDisk`, the free disk sets both limits.
+ * A node's limits on uploads, in bytes. - `quota` is the account's limit. `used` is what its open tasks and recent
+ * uploads take of that limit. - `capacity` is the limit for all accounts together. `room` is what their open tasks and
+ * recent uploads leave free. - `covered` is the size of those blobs in `roots` that are already counted, and so need
+ * no more quota or room. - `followsDisk` is true if the free disk space sets both limits.
  */
 export interface BlobQuota { quota: number; used: number; capacity: number; room: number; covered: number; followsDisk: boolean }
 
@@ -1030,8 +1046,8 @@ export interface BlockBody { header: Header; extrinsics: Array<string>; calls: A
 
 /**
  * A block in full. `hooks` are the events that no extrinsic emitted, and `length` is the body's size in bytes. `body`,
- * `hooks`, `events`, `failed` and `weight` cover only what this node has executed. Unless `unexecuted` is null, that
- * is nothing, and the block's calls are there.
+ * `hooks`, `events`, `failed` and `weight` cover only what this node has executed. If the node has not executed the
+ * block, they are empty or 0, and `unexecuted` has the block's calls.
  */
 export interface BlockDetail { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; finalized: boolean; failed: number; events: number; header: Header; weight: string; length: number; body: Array<Extrinsic>; hooks: Array<Event>; unexecuted: Unexecuted | null }
 
@@ -1108,11 +1124,11 @@ export interface CouncilSeat { account: string; support: string; isMember: boole
 export interface Decision { kind: "SetParameters" | "ScheduleRules" | "Pay" | "CancelReferendum"; summary: string; changes: Array<Change>; pay: Pay | null; rules: Array<string> | null; referendum: number | null; problem: string | null; encoded: string }
 
 /**
- * A demand for the checkpoint that a segment starts from. `status` is `asked` (the solver must respond by clock height
- * `deadline`), `placing` (a committee is fetching it), `delivered` (it is available), `withheld` (the solver lost its
- * proof) or `void` (the proof was voided for another reason). If `byVerifier`, the demander was drawn to audit the
- * segment, and the solver pays the holders. Unless `indexedFrom` is 0x0, its events before that block are unknown, and
- * `opened` is only an upper bound.
+ * A demand for the checkpoint that a segment starts from. If `byVerifier` is true, the demander was drawn to audit the
+ * segment, and the solver pays the holders. `status` is one of: - `asked`: the solver must respond by clock height
+ * `deadline`. - `placing`: a committee is fetching the checkpoint. - `delivered`: the checkpoint is available. -
+ * `withheld`: the solver did not deliver, and lost its proof. - `void`: the proof was voided for another reason. If
+ * `indexedFrom` is above 0x0, events before that block are unknown, and the demand may be older than `opened`.
  */
 export interface Demand { task: string; segment: number; status: string; demander: string; byVerifier: boolean; opened: Moment; ended: Moment | null; deadline: string; placement: Placement | null; indexedFrom: string }
 
@@ -1123,8 +1139,8 @@ export interface Digest { logs: Array<{ [name: string]: unknown }> }
 export interface DisputeCounts { total: number; open: number; challenger_won: number; defender_won: number }
 
 /**
- * A dispute with its moves, bisection levels, leaf and payments. Its bond pays the treasury the fees of both sides'
- * moves: `feesFromBond`, which is not among the `payments`.
+ * A dispute with its moves, bisection levels, leaf and payments. The transaction fees of both sides' moves go from the
+ * dispute's bond to the treasury. They are in `feesFromBond`, and not among the `payments`.
  * - `status`: open, challenger_won, defender_won; later releases may add values
  */
 export interface DisputeDetail { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; claim: Claim; moves: Array<Move>; levels: Array<Level>; leaf: Leaf | null; verdict: Verdict | null; payments: Array<Sum>; slashes: Array<Sum>; feesFromBond: string }
@@ -1136,9 +1152,10 @@ export interface DisputeDetail { dispute: number; task: string; attempt: number;
 export interface DisputeSummary { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; moves: number }
 
 /**
- * Of all draws for one attempt's proof, the pool with the lowest share. `required` is the stake that the task asked
- * for. With `waited_out`, a draw went ahead with less, because the wait had ended or verifiers had lapsed. Once the
- * task has settled, `replaced` is how many drawn verifiers declined, fell silent, missed a deadline or were refuted.
+ * The worst pool from which a proof's verifiers were drawn: the one with the lowest share of all verifiers' stake.
+ * `required` is the stake that the task asked the pool to have. If `waited_out` is true, a draw went ahead with less,
+ * because the wait had ended or verifiers' leases had lapsed. Once the task has settled, `replaced` is how many drawn
+ * verifiers declined, fell silent, missed a deadline or were refuted.
  */
 export interface DrawnPool { attempt: string; pool: VerifierPool; required: string; waited_out: boolean; replaced: string }
 
@@ -1146,8 +1163,9 @@ export interface DrawnPool { attempt: string; pool: VerifierPool; required: stri
 export interface DryRun { ok: boolean; error: Error | null; fee: string; weight: string; events: Array<Emitted> }
 
 /**
- * A validator's `due` blocks since it was first elected under runtime version 7, and how many it `authored`. A block
- * is due in the slot after another block, if it is that validator's turn and no other one authors.
+ * How many blocks were `due` from a validator, and how many it `authored`. The count starts at its first election
+ * under runtime version 7. A block is due if it is the validator's turn, the previous slot has a block, and no other
+ * validator authors in this slot.
  */
 export interface DueBlocks { due: number; authored: number }
 
@@ -1258,8 +1276,8 @@ export interface HistoryItem { block: string; blockHash: string; time: number | 
 /**
  * Held funds, with the reason and the task, placement, dispute or role that it refers to. `reason` is `stake` or
  * `rewards` (of a validator), `bond`, `task`, `tab`, `prepaid`, `commit`, `dispute`, `demand`, `witness`, `place`,
- * `chunk`, `default`, `group`, `join`, `proxy`, `governance`, `proposal` or `payment`. What only an index could
- * attribute is `other`.
+ * `chunk`, `default`, `group`, `join`, `proxy`, `governance`, `proposal` or `payment`. Funds whose reason the node
+ * cannot find, for example because it has no index, are listed as `other`.
  */
 export interface Hold { reason: string; amount: string; task: string | null; placement: string | null; dispute: number | null; role: string | null }
 
@@ -1291,15 +1309,16 @@ export interface Input { dtype: string; shape: Array<number>; value: number; kin
 export interface Instruction { operation: number; opcode: string; destination: number; sources: Array<Source>; operands: Array<string> | null; result: string | null; disputed: boolean }
 
 /**
- * The jackpot pot and the terms of witness challenges. One passed audit in `rarity` must post a false witness (a
- * forced error). Finding it pays `multiple` times the audit fee, up to 10 % of the pot. A commitment costs `fee`, and
- * holds `bond` plus the value of the replay until it is revealed.
+ * The balance of the pot, and the terms of bets on witnesses. On average, one passed audit in `rarity` has a forced
+ * error. Finding it pays `multiple` times the price of the replay that the witness covers, up to 10 % of the pot.
+ * `fee` is the least that a bet costs, and each further bet on the same witness costs more. A bet also locks a deposit
+ * until it is revealed. `bond` is the smallest deposit; a costly replay needs more.
  */
 export interface JackpotTerms { pot: string; rarity: number; multiple: number; fee: string; bond: string }
 
 /**
  * The group of scalar operations at which a dispute ended, both claims, and the chain's result. `register` is the
- * first that differs.
+ * first register whose values differ.
  */
 export interface Leaf { kind: "group" | "operand" | "pack" | "silence"; step: number; value: number; operator: string | null; dtype: string | null; shape: Array<number> | null; element: number; group: number | null; groups: number | null; instructions: Array<Instruction>; operands: Array<Operand>; registers: Registers; register: number | null; claimed: string | null; computed: string | null; claimedDecimal: string | null; computedDecimal: string | null }
 
@@ -1310,7 +1329,7 @@ export interface Leaf { kind: "group" | "operand" | "pack" | "silence"; step: nu
 export interface Leaving { role: string; amount: string; free: number | null }
 
 /**
- * The verifiers that one reason kept out of a draw, and their stake.
+ * The number and stake of the verifiers that were excluded from a draw for one `reason`.
  * - `reason`: submitter, role, replaced, allowlist, price, paused, version, footprint, window, speed, private, bond,
  *   stake_limit, changed, busy; later releases may add values
  */
@@ -1373,9 +1392,9 @@ export interface NamedValue { name: string; value: number }
 export interface Node { node: number; op: string; attributes: Array<string>; inputs: Array<number>; outputs: Array<Value>; gas: string }
 
 /**
- * A witness that can still be challenged. `phase` is `window` (commitments are accepted) or `revealing`, and ends at
- * finalized height `until`. `commitments` counts the unrevealed ones. `forced` is known once the verifier has revealed
- * its secret.
+ * A witness that can still be challenged. `phase` is `window` while whistleblowers can bet, and `revealing` while they
+ * reveal their bets. The phase ends at clock height `until`. `commitments` counts the unrevealed bets. `forced` is
+ * whether the witness is a forced error; it is null until the verifier has revealed its forcing secret.
  */
 export interface OpenWitness { task: string; verifier: string; phase: "window" | "revealing"; until: string; segments: Array<number>; witness: string; jackpot: string; commitments: number; forced: boolean | null }
 
@@ -1391,7 +1410,9 @@ export interface Operand { operand: number; from: string; dtype: string | null; 
 export interface Operation { opcode: string; operands: Array<string>; result: string }
 
 /**
- * A task in a merge graph, `distance` merges away from the requested one. `footing` is the status of its source tasks.
+ * A task in a merge graph, `distance` merges away from the requested one. `footing` is `proven` if all its source
+ * tasks have settled in the states that were merged, `open` if some have yet to settle, and `fallen` if one never
+ * will.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
@@ -1528,11 +1549,11 @@ export interface Pending { hash: string; pallet: string; call: string; arguments
 export interface Place { number: string; hash: string }
 
 /**
- * Blobs that a committee stores: the checkpoint that `segment` starts from or, if that is null, the task's data.
- * `status` is `drawing` (the committee is being drawn), `placing` (it must sign by clock height `deadline`), `placed`
- * (`needed` holders signed), `failed` (too few signed), `lost` (too few remain) or `released` (the task has ended).
- * Each holder that signed receives `pay` on release. Unless `indexedFrom` is 0x0, its events before that block are
- * unknown, and `opened` is only an upper bound.
+ * Blobs that a committee stores. They are the checkpoint that `segment` starts from or, if `segment` is null, the
+ * task's data. `status` is one of: - `drawing`: the committee is being drawn. - `placing`: its holders must sign by
+ * clock height `deadline`. - `placed`: at least `needed` holders have signed. - `failed`: too few signed. - `lost`:
+ * too few remain. - `released`: the task has ended. Each holder that signed then receives `pay`. If `indexedFrom` is
+ * above 0x0, events before that block are unknown, and the placement may be older than `opened`.
  * - `status`: drawing, placing, placed, failed, lost, released; later releases may add values
  */
 export interface Placement { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; indexedFrom: string }
@@ -1547,10 +1568,11 @@ export interface PlacementDetail { placement: string; task: string | null; segme
 export interface Point { attempt: number; step: number; loss: number | string; block: string; time: number | null }
 
 /**
- * The latest noise calibration of a tolerant task, by `verifier`. `distance` is the divergence that rounding alone
- * causes between replays of the first segment, and `threshold` is the tolerance, in parts per 10^9 of the segment's
- * update. Both refer to the `tensor` that is closest to failing or, if that is null, to the whole state. These fields
- * and `fit` are null until there is a report, which can be disputed until `until`.
+ * The latest profile of a tolerant task, by `verifier`. `distance` is the divergence that rounding alone causes
+ * between replays of the first segment, and `threshold` is the tolerance, in parts per 10^9 of the segment's update.
+ * Both refer to the `tensor` that is closest to failing or, if that is null, to the whole state. `fit` is whether the
+ * noise is small enough for tolerant mode. All four fields are null until the verifier has reported. Its report can be
+ * disputed before clock height `until`.
  * - `status`: drawn, accepted, opened, reported, stood, refuted, silent; later releases may add values
  */
 export interface Profile { verifier: string; status: string; fit: boolean | null; tensor: string | null; distance: string | null; threshold: string | null; until: string }
@@ -1584,9 +1606,10 @@ export interface Properties { ss58Format: number; tokenDecimals: number; tokenSy
 export interface Proposal { number: number; decision: Decision; deposit: string; total: string; backers: Array<string> }
 
 /**
- * A key that signs an account's calls of one `kind`, `worker` or `submitter`. Of its `cap`, `spent` has left the
- * account (less a worker's earnings since), `atRisk` is in stakes, bonds and escrows, `feeReserve` is kept for the
- * fees of running jobs (0 where a job's lock pays them), and `left` is the rest.
+ * A key that signs an account's calls of one `kind`, `worker` or `submitter`. `cap` is the most that the account can
+ * lose through the key. It has four parts: - `spent` has left the account, less what a worker has earned since. -
+ * `atRisk` is in stakes, bonds and escrows. - `feeReserve` is kept for the transaction fees of running jobs. It is 0
+ * where a job's locked bond pays them. - `left` is the rest.
  */
 export interface Proxy { key: string; kind: string; cap: string; spent: string; atRisk: string; feeReserve: string; left: string }
 
@@ -1606,11 +1629,12 @@ export interface Receipt { index: number; hash: string; ok: boolean; error: Erro
 export interface Record { name: string; fields: Array<Field>; docs: string; encoding: Type }
 
 /**
- * A referendum. `threshold` is `approve` (the lower the turnout, the larger the majority needed to pass), `majority`
- * (simple majority) or `object` (the lower the turnout, the larger the majority needed to reject). `ayes` and `nays`
- * are conviction-weighted votes in units; `turnout` is the tokens behind them, out of `electorate`. `share` is the
- * ayes' share of the votes, and `needed` the share that passes at this turnout, both in parts per 10^9. `carried` is
- * whether it passed, or would pass now. Voting closes at clock height `end`, and enactment is at `effective`.
+ * A referendum. Voting closes at clock height `end`, and the decision is enacted at `effective`. - `threshold` is
+ * `majority` for a simple majority. With `approve`, a lower turnout needs a larger majority to pass. With `object`, a
+ * lower turnout needs a larger majority to reject. - `ayes` and `nays` are votes in units, weighted by conviction: a
+ * voter's choice of how long to lock its tokens. - `turnout` is the tokens behind those votes, out of `electorate`. -
+ * `share` is the ayes' share of the votes, and `needed` the share that passes at this turnout. Both are in parts per
+ * 10^9. - `carried` is whether the referendum passed, or would pass now.
  * - `status`: voting, passed, rejected, enacted, failed, cancelled; later releases may add values
  */
 export interface Referendum { number: number; decision: Decision; status: string; threshold: "approve" | "majority" | "object"; origin: "public" | "council"; begun: string; end: string; effective: string; ayes: string; nays: string; turnout: string; electorate: string; share: number; needed: number; carried: boolean }
@@ -1663,11 +1687,12 @@ export interface Rules { version: number; isReleased: boolean; newest: number; u
 export interface RuntimeVersion { specName: string; implName: string; specVersion: number; implVersion: number; authoringVersion: number; transactionVersion: number; apis: Array<unknown> }
 
 /**
- * An evaluation's score. If it is `scored`, `metrics` are those of `solvent.evaluate`, the main one first; one that is
- * not finite is null. While the node is `computing` them, ask again. The results of a `private` task are encrypted.
- * They are `unavailable` if the node cannot read or fetch them, as after their eviction, and `too_large` in a file
- * above 256 MiB. They are `invalid` if the task is not exact, or the solver's file is not the settled state with a
- * result for every row.
+ * An evaluation's score. `status` is one of: - `scored`: `metrics` are those of `solvent.evaluate`, the main one
+ * first. A metric that is not finite is null. - `computing`: the node is computing the metrics; ask again. -
+ * `unsettled`: the task has not settled. - `private`: the task's results are encrypted. - `unavailable`: the node
+ * cannot read or fetch the results, for example because their file was deleted. - `too_large`: the results are in a
+ * file above 256 MiB. - `invalid`: the task is not exact, or the solver's file is not the settled state with a result
+ * for every row.
  */
 export interface Score { status: "scored" | "computing" | "unsettled" | "private" | "unavailable" | "too_large" | "invalid"; scorer: string | null; metrics: { [name: string]: number | null } | null }
 
@@ -1677,8 +1702,9 @@ export interface Seat { holder: string; signed: boolean }
 /**
  * A segment between two checkpoints, and the verifiers that passed or failed it. Segment 0 is the initialisation, if
  * the task has one. `firstStep` is a step of the task's schedule. In a tolerant task, `magnitude` is the size of the
- * segment's update, as the solver claims it. `required` is why every verifier must audit the segment: it has one of
- * the `largest` updates, precedes a `standstill` (a zero update), or a report on it was `refuted`.
+ * segment's update, as the solver claims it. If every verifier must audit the segment, `required` gives the reason: -
+ * `largest`: it has one of the largest updates. - `standstill`: it precedes a segment whose update is zero. -
+ * `refuted`: a report on it was refuted.
  */
 export interface Segment { segment: number; firstStep: number; steps: number; start: string | null; end: string; magnitude: number | string | null; required: string | null; passedBy: Array<string>; failedBy: Array<string> }
 
@@ -1696,12 +1722,13 @@ export interface Shortage { attempt: string; until: string; stake: string; wante
 export interface SignedBlock { block: BlockBody; justifications: Array<Array<string>> | null }
 
 /**
- * A worker that should accept or compute, and is overdue with its renewal. It was last seen at `since`. With the
- * `outlook` `replacement`, it loses the job at clock height `until`, unless it returns or no other worker qualifies by
- * then. Otherwise `until` is its deadline: `no_other` worker qualifies now, or only the `deadline` applies, as before
- * it has accepted, in a task's last attempt or during a demand. `secondsLeft` assumes that the clock advances at the
- * rate of the latest blocks, or once a slot if the node lacks them. It is 0 while a replacement waits for the chain's
- * next check.
+ * A worker that should accept or compute a task, but is late in renewing its lease. It was last seen at `since`.
+ * `outlook` is one of: - `replacement`: the worker loses the job at clock height `until`. It keeps the job if it
+ * returns first, or if no other worker qualifies by then. - `no_other`: no other worker qualifies now. `until` is the
+ * job's deadline. - `deadline`: the worker is not replaced early, and `until` is the job's deadline. This holds, for
+ * example, before it has accepted, in a task's last attempt, and during a demand. `secondsLeft` estimates the time to
+ * `until` from the rate of the latest blocks. If the node lacks those blocks, it assumes one block a slot. The value
+ * is 0 while a replacement waits for the chain's next check.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Silence { account: string; role: string; since: Moment; outlook: "replacement" | "no_other" | "deadline"; until: string; secondsLeft: number }
@@ -1720,7 +1747,8 @@ export interface Stake { lastSeen: Moment | null; absent: boolean; dueBlocks: Du
 
 /**
  * A worker's eligibility in one role. `obstacle` is what keeps it out of ordinary draws, or null. Its ask is `paused`
- * after a missed acceptance or a lapse. `maxStake` is per job, and null if only the bond limits it.
+ * if it missed the deadline to accept a job, or if its lease lapsed. `maxStake` is per job, and null if only the bond
+ * limits it.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Standing { role: string; obstacle: string | null; paused: boolean; maxStake: string | null; privateTasks: boolean; passedBy: Array<PassedBy> }
@@ -1741,7 +1769,10 @@ export interface Step { header: string; justification: string }
  */
 export interface Steps { steps: Array<Step>; complete: boolean }
 
-/** A storage item: one `value` at `prefix`, or a `map` with entries behind it by `key`. */
+/**
+ * A storage item. A `value` is stored at the storage key `prefix`. Each entry of a `map` has a storage key that starts
+ * with `prefix`, and `key` is the type of the map's keys.
+ */
 export interface Storage { key?: string; keyEncoding?: Type; name: string; prefix: string; kind: "value" | "map"; value: string; valueEncoding: Type }
 
 /**
@@ -1767,7 +1798,8 @@ export interface Sum { account: string; role: string; amount: string }
  * Sync progress, with heights as JSON numbers, as in Substrate. `stage` is `synced`, `connecting` (no peer has
  * reported its height), `checkpoint`, `proofs`, `state` or `blocks`, and `remainingSeconds` an estimate for that
  * stage. `stateDownloaded` goes from 0 to 1 during a warp sync, and `missingBlocks` counts the older blocks that are
- * still to be downloaded after it. `staleSeconds` is the best block's age if that is over a minute and 30 slots.
+ * still to be downloaded after it. A block is stale if it is older than both one minute and 30 slots. `staleSeconds`
+ * is the best block's age if that block is stale.
  */
 export interface SyncState { startingBlock: number; currentBlock: number; highestBlock: number; stage: string; remainingSeconds: number | null; stateDownloaded: number | null; missingBlocks: number; staleSeconds: number | null }
 
@@ -1779,7 +1811,7 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
 
 /**
  * A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its model.
- * These need the index. `silences` is the result of `tasks_silences`.
+ * These three lists need the index. `silences` is the result of `tasks_silences`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
@@ -1819,13 +1851,14 @@ export interface TaskDetail { task: string; name: string | null; kind: "training
 export interface TaskSpec { salt: string; program: string; init_program: string; base: string; start: string; first_step: string; seed: string; data: { root: string; sample_count: string; fields: Array<{ name: string; dtype: string; shape: Array<string> }>; order_seed: string; batch_size: string }; data_blob: string; scalar_names: Array<string>; scalars_root: string; scalars_blob: string; scalar_rows: string; steps: string; checkpoint_interval: string; mode: string; precision: string; tau_max: string; audits: string; verifiers: string; price_limit: string; training_blocks: string }
 
 /**
- * A task summary. `step` and `loss` are from the last heartbeat. `name` is the submitter's optional label, in
- * printable ASCII. `cost` is what has left the escrow, less all refunds, in decimal units. It is negative if a slashed
- * solver paid the submitter more than that, and null if the task was pruned and this node lacks its blocks. `fees` is
- * what the submitter has paid besides: for its calls about the task, for storage and for demanded states. It is null
- * if the node's index lacks them. `kind` is what the submitter declares by the names of its step scalars.
- * `indexedFrom` is 0x0 if the node has all of the task's events. Otherwise those before that block are missing from
- * its timeline and loss curve, and from its payments and disputes once the chain has pruned them.
+ * A task summary. - `step` and `loss` are from the last heartbeat. - `name` is the submitter's optional label, in
+ * printable ASCII. - `kind` is only the submitter's claim: a task is an `evaluation` if its spec's `scalar_names`
+ * include `eval.keep`. - `cost` is what has left the escrow, less all refunds, as a decimal string of units. It is
+ * negative if a slashed solver paid the submitter more than the task cost. It is null if the task was pruned and this
+ * node lacks its blocks. - `fees` is what the submitter has paid besides: for its calls about the task, for storage
+ * and for demanded states. It is null if the node's index lacks these payments. - `indexedFrom` is 0x0 if the node has
+ * all of the task's events. Otherwise, events before that block are missing from the timeline and the loss curve. Once
+ * the chain has pruned the task, they are also missing from its payments and disputes.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
@@ -1855,9 +1888,10 @@ export interface Treasury { account: string; balance: string; owed: string; next
 export interface TreasuryPayment { number: number; status: "asked" | "owed" | "paid" | "lapsed"; pay: Pay; asker: string | null; bond: string; since: string; paid: string; lapsed: string }
 
 /**
- * The encoding of a value, as specified on the page about signing. `items` are the types of what a `List` (one type),
- * a `Tuple` (one each) or an `Either` (one of them) holds, `tag` and `fields` those of a `Record`, `words` all that a
- * `Word` may be. `shortest` and `longest` bound a list's items or the bytes.
+ * The encoding of a value, as specified in docs/reference/encoding.md. Which fields are set depends on `name`: -
+ * `items` has the type of a `List`'s items, the type of each item of a `Tuple`, or the alternatives of an `Either`. -
+ * `tag` and `fields` describe a `Record`. - `words` has the values that a `Word` may take. - `shortest` and `longest`
+ * bound the number of items or bytes.
  */
 export interface Type { name: "AccountId" | "Bool" | "Bytes" | "Either" | "Hash" | "I64" | "List" | "None" | "Record" | "Signature" | "Text" | "Tuple" | "U8" | "U32" | "U63" | "U64" | "Word"; items?: Array<Type>; tag?: string; fields?: Array<TypedField>; words?: Array<string>; shortest?: number; longest?: number }
 
@@ -1884,9 +1918,9 @@ export interface Upgrade { version: number; height: string; isKnown: boolean; re
 
 /**
  * An active validator. `share` is its share of the weight, in parts per 10^9. `newestRules` is the newest runtime
- * version that its node is known to support. `lastSeen` is its last block or report of presence. That and `dueBlocks`
- * are null if the chain has no record, as before runtime version 7. Elections skip an `absent` validator, which leaves
- * the set with the era.
+ * version that its node is known to support. `lastSeen` is when it last authored a block or reported that it is
+ * online. `lastSeen` and `dueBlocks` are null if the chain has no record, as before runtime version 7. Elections skip
+ * an `absent` validator, so it leaves the set when the era ends.
  */
 export interface Validator { lastSeen: Moment | null; absent: boolean; dueBlocks: DueBlocks | null; account: string | null; sessionKey: string; weight: string; share: number; newestRules: number }
 
@@ -1911,25 +1945,25 @@ export interface Value { dtype: string; shape: Array<number>; value: number }
 export interface Verdict { winner: "defender" | "challenger"; reason: string; evidence: Evidence }
 
 /**
- * The verifiers that could be drawn and their stake, of all that had a bond. Above 256 verifiers, the figures are
- * extrapolated (`sampled`).
+ * The number and stake of the verifiers that could be drawn. `all_verifiers` and `all_stake` count every verifier that
+ * had a bond. Above 256 verifiers, the figures are extrapolated from a sample, and `sampled` is true.
  */
 export interface VerifierPool { verifiers: string; stake: string; all_verifiers: string; all_stake: string; exclusions: Array<LeftOut>; sampled: boolean }
 
 /**
- * An account's votes. `usable` is the most that it can vote with, and `held` is the amount under its `locks`, which
- * overlap. `delegate` votes for it with `delegated` units at `conviction`; `trusted` is the units that others have
- * delegated to it. `ballot` lists its council candidates, with `ballotAmount` each, out of the `ballotTotal` that the
- * ballot locks. If the ballot is withdrawn now, those tokens unlock at clock height `ballotFree`, or immediately if
- * that is null. `pledged` is the bonded part of `held`.
+ * An account's votes. - `usable` is the most that the account can vote with. - `held` is the amount under its `locks`,
+ * which overlap. `pledged` is the bonded part of `held`. - `delegate` votes for the account, with `delegated` units at
+ * `conviction`. - `trusted` is the units that others have delegated to the account. - `ballot` lists its council
+ * candidates. The ballot locks `ballotTotal`, and gives each candidate `ballotAmount`. - `ballotFree` is the clock
+ * height at which those tokens would unlock if the ballot were withdrawn now. Null means immediately.
  */
 export interface Voter { account: string; usable: string; held: string; locks: Array<Lock>; votes: Array<Cast>; delegate: string | null; delegated: string; conviction: number; trusted: string; ballot: Array<string>; ballotAmount: string; ballotTotal: string; ballotFree: string | null; pledged: string }
 
 /**
  * An account in one worker role. It is eligible for tasks that need at most runtime version `rules`. `earned` needs
- * the index. Its `presence` is `silent` once its lease renewal is overdue, and `lapsed` once the chain has paused the
- * ask for that. `lastSeen` is its last renewal; null before runtime version 7, on a chain with one author, and if none
- * is recorded. Earnings before block `indexedFrom` are unknown.
+ * the index. Its `presence` is `silent` once its lease renewal is overdue, and `lapsed` once the chain has paused its
+ * ask because of that. `lastSeen` is its last renewal. It is null if no renewal is recorded, which is always so before
+ * runtime version 7 and on a development chain. Earnings before block `indexedFrom` are unknown.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Worker { account: string; role: string; price: string; capacity: number; bond: string; locked: string; since: string; jobs: Array<string>; completed: number; faults: number; slashed: string; rules: number; presence: "active" | "silent" | "lapsed" | "paused"; lastSeen: Moment | null; earned: string | null; indexedFrom: string | null }
