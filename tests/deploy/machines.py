@@ -71,7 +71,7 @@ class Machine:
         """Stop the project, and check that these workers paused their asks and that no container was killed."""
         self.run("docker compose stop")
         for worker in workers:
-            assert re.search(r"paused\n.*stopped\n$", self.run(f"docker compose logs --tail 2 {worker}"))
+            assert re.search(r" paused .*\n.* stopped\n$", self.run(f"docker compose logs --tail 2 {worker}"))
         codes = self.run("docker compose ps --all --format '{{.ExitCode}}'")
         assert set(codes.split()) == {"0"}
 
