@@ -90,19 +90,22 @@ MAX_BLOB_BYTES = 16 * 1024**3
 class Client:
     """A synchronous connection to a chain, through one node or several. Close it, or use it as a context manager.
 
-    Threads can share a client, and programs an account: each call gets a nonce and an outcome of its own. Every method
-    that sends a request can raise `NodeUnreachable`, `RpcFailed` (the node returned an error) or `BadAnswer` (the
-    response is malformed). All of them derive from `ClientError`.
+    Several threads can share a client, and several programs can share an account: each call gets its own nonce and
+    outcome. Every method that sends a request can raise `NodeUnreachable`, `RpcFailed` (the node returned an error) or
+    `BadAnswer` (the response is malformed). All of them derive from `ClientError`.
 
-    The client waits out a node's rate limit; `solvent.pacing.due_at` orders the calls that wait. Given several nodes,
-    it fails over from one that is down, has no peers or falls behind, but never to another chain. The new node gets the
-    client's pending extrinsics, unchanged, and its recent blobs.
+    If a node's rate limit refuses a call, the client waits and tries again. Waiting calls go in the order of the
+    deadlines that `solvent.pacing.due_at` gives them.
+
+    Given several nodes, the client switches away from one that is down, has no peers or falls behind. It never switches
+    to a node of another chain. The new node gets the client's pending extrinsics, unchanged, and its recent blobs.
 
     :param url: The node's RPC URL: http, https, ws or wss. Several are a list, or separated by commas.
     :param timeout: The timeout of one request, in seconds.
     :param patience: How long to retry an unreachable node, in seconds.
-    :param rate_patience: How long a node may refuse every call for its rate limit, in seconds, before `RateLimited`.
-    :raises BadAddress: ``url`` is not an HTTP URL.
+    :param rate_patience: How long to keep trying while a node's rate limit refuses every call, in seconds. Then
+        `RateLimited` is raised.
+    :raises BadAddress: ``url`` is not an HTTP or WebSocket URL.
     """
 
     _prover: Any = None
@@ -227,7 +230,7 @@ class Client:
         return None if answer is None else bytes_of_hex(answer)
 
     def genesis_hash(self) -> bytes:
-        """Return the chain's genesis hash. Raises `BadAnswer` if the node has another ``specVersion``."""
+        """Return the chain's genesis hash. Raises `BadAnswer` if the node's ``specVersion`` is not this client's."""
         if self._genesis_hash is None:
             hash_, version = self.batch([("chain_getBlockHash", [0]), ("state_getRuntimeVersion", [])])
             if version["specVersion"] != system.SPEC_VERSION:
@@ -304,20 +307,22 @@ class Client:
     def submit(self, seed: bytes, pallet: str, args: Record, tip: int = 0, anchor: Header | None = None) -> Submitted:
         """Sign a call with the account's next nonce and submit it, without waiting for a block.
 
-        The call is then only pending. It may still be dropped, lose its nonce to another, or fail; `wait` reports that.
+        The call is then only pending. It may still be dropped, lose its nonce to another call of the account, or fail;
+        `wait` reports that.
 
         :param seed: The account's 32-byte seed, as `solvent.keys.seed_of` returns it.
         :param pallet: The pallet's name, such as ``"balances"``.
         :param args: The call's argument record, such as ``balances.Transfer(to, amount)``.
-        :param tip: An extra fee for priority in the pool, in units. Fewer than 10,000 random units are added, to tell
-            equal calls apart, unless the call can be free or operational.
+        :param tip: An extra fee for priority in the pool, in units. The client adds a random amount below 10,000 units,
+            to tell equal calls apart. It adds nothing to a call that can be free or operational, such as a move in a
+            dispute.
         :param anchor: Make the extrinsic valid only in descendants of this block. Use it if the call would be wrong on
             another fork. By default the extrinsic survives a reorganization.
         :returns: The submitted extrinsic, to pass to `wait`.
         :raises BadArgument: The seed, pallet or arguments are invalid. Nothing was sent.
         :raises SubmissionRefused: The pool rejected the extrinsic, for example because the account cannot pay the fee.
-        :raises NodeUnreachable: No node answered, but one may have the extrinsic. If this client is asked for the same
-            call again within its era, it submits that same extrinsic, so the call cannot take effect twice.
+        :raises NodeUnreachable: No node answered, but one may have the extrinsic. If you repeat the call on this client
+            before the extrinsic expires, the client submits that same extrinsic, so the call cannot take effect twice.
         """
         return self._outbox.submit(self._signer, seed, pallet, args, tip, anchor)
 
@@ -330,7 +335,7 @@ class Client:
         timeout: float = 60.0,
         anchor: Header | None = None,
     ) -> Outcome:
-        """Submit a call and wait until a block includes it. If it loses its nonce to another, it is signed again.
+        """Submit a call and wait until a block includes it. If another call takes its nonce, it is signed again.
 
         :param seed: The account's 32-byte seed.
         :param pallet: The pallet's name, such as ``"balances"``.

@@ -67,11 +67,8 @@ class RpcFailed(ClientError):
     """The node returned a JSON-RPC error.
 
     :ivar code: The error code.
-    :vartype code: int
     :ivar message: The node's description of the error.
-    :vartype message: str
     :ivar data: The error's ``data`` member, or None.
-    :vartype data: Any
     """
 
     def __init__(self, code: int, message: str, data: Any = None) -> None:
@@ -110,7 +107,6 @@ class WouldFail(ClientError):
     """A dry run on the node showed that the call would fail. Nothing was sent.
 
     :ivar failure: The pallet, code and message of the error.
-    :vartype failure: Failure
     """
 
     def __init__(self, failure: Failure, message: str) -> None:
@@ -127,7 +123,7 @@ class StaleHead(BadAnswer):
 
 
 class UnknownNetwork(BadAnswer):
-    """The node names another genesis than the user gave, or than this machine first saw at its URL."""
+    """The node's genesis hash differs from the one that the user gave, or that this machine first saw at its URL."""
 
 
 class ExtrinsicExpired(ClientError):
@@ -165,7 +161,6 @@ class BlobFailed(ClientError):
     """A blob upload or download failed.
 
     :ivar status: The HTTP status, such as 404 for a missing blob or 413 for one that is too large.
-    :vartype status: int
     """
 
     def __init__(self, status: int, message: str) -> None:
@@ -174,8 +169,7 @@ class BlobFailed(ClientError):
 
 
 class UrlRefused(ClientError):
-    """A URL is malformed, or the URL policy (`solvent.downloads.url_policy.Reach`, ``--allow-url``) does not allow
-    it."""
+    """A URL is malformed, or not allowed by the URL policy (`solvent.downloads.url_policy.Reach`, ``--allow-url``)."""
 
 
 class FetchFailed(ClientError):

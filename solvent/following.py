@@ -80,7 +80,8 @@ def name_of(task: bytes | str) -> str:
 def timeline(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:
     """Iterate over a task's timeline so far, oldest entry first.
 
-    A node that has warp synced or pruned lacks the entries before the task's ``indexedFrom`` (see ``tasks_get``).
+    A node that has warp synced or pruned lacks the entries before a certain block. The RPC method ``tasks_get`` returns
+    that block as ``indexedFrom``.
 
     :param client: The connection to a node that keeps an index.
     :param task: The task id, as bytes or in hex.
@@ -148,8 +149,9 @@ def follow_loss(client: Client, task: bytes | str) -> Iterator[Heartbeat]:
 def fetch_losses(client: Client, task: bytes | str) -> dict[int, float]:
     """Return the training losses of a task's current attempt by step, counted from 1.
 
-    From runtime version 4 on, a solver attaches the loss of every step to its proof. Until it has, or if that blob is
-    gone, there are only the losses of its heartbeats, for which the node must keep an index.
+    From runtime version 4 on, a solver attaches the loss of every step to its proof. Before the proof, or if the blob
+    with those losses is gone, only the losses of the solver's heartbeats are returned. For these, the node must keep an
+    index.
 
     :param client: The connection to a node.
     :param task: The task id, as bytes or in hex.

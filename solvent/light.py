@@ -47,10 +47,11 @@ def fetch_checkpoint(client: Client, checkpoint: bytes) -> Header:
 class LightClient:
     """A client that verifies finality proofs and storage proofs instead of trusting its node.
 
-    It remembers the latest finalized block and never goes back behind it.
-    On a network older than the unbonding period minus two eras,
-    pass ``checkpoint`` or ``trusted``: validators that have unbonded can sign another history at no cost (a long-range
-    attack; see docs/guides/clients.md).
+    It remembers the latest finalized block, and never returns to an earlier one.
+
+    Validators that have withdrawn their stake can sign another history at no cost (a long-range attack; see
+    docs/guides/clients.md). So pass ``checkpoint`` or ``trusted`` if the network is older than the unbonding period
+    minus two eras.
 
     :param client: The connection to a node, which need not be trusted.
     :param genesis_hash: The network's genesis hash, from a trusted source.

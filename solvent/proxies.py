@@ -24,7 +24,7 @@ def wrap_call(seed: bytes, call: Call) -> Call:
 
 
 def batch_all(*calls: tuple[str, Record]) -> utility.BatchAll:
-    """Return the arguments of ``utility.batch_all``, which makes all of up to 64 calls or none.
+    """Return the arguments of ``utility.batch_all``, which runs up to 64 calls: either all take effect, or none.
 
     :param calls: Pairs of a pallet's name and a call's argument record.
     :raises BadArgument: A pallet has no such call, or a field has the wrong type.

@@ -49,22 +49,26 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     :param model: a module that returns logits or predictions, or a ``Trainer`` of Transformers.
     :param data: any form that `solvent.train` takes; of a pair (train, test), the test set. Rows of different lengths
         are padded on the right. By default a trainer's ``eval_dataset``.
-    :param budget: the most that the call may take from the account, in SOLV. Without it, you are asked.
-    :param certify: the certified folder of these weights, or a new folder, which then gets the model too. The score
-        joins its certificate and its model card (docs/guides/evaluation.md).
+    :param budget: the most that the call may take from the account, in SOLV. Without a budget, you are asked to confirm
+        the price.
+    :param certify: a folder that already has these weights and their certificate, or a new folder, which then gets the
+        model too. The score is added to the folder's certificate and model card (docs/guides/evaluation.md).
     :param include_data: also publish the scored rows in that folder, so that anybody can replay the score. A new
         folder gets the inputs of its model's training too, as in `solvent.train`.
     :param dataset: what the model card calls the data. Nothing proves this name.
     :param scorer: ``classification``, ``regression`` or ``tokens``; by default the one that fits outputs and targets.
     :param batch_size: the rows of a step; at most 32 by default. It changes no bit of the results.
-    :param target: the column or the field to predict; by default the one that the model's own loss or its name shows.
-    :param preprocess: turns a batch of the first field into the model's input, as in `solvent.train`.
+    :param target: the column or the field to predict; by default Solvent infers it from the fields' names and the
+        model's own loss.
+    :param preprocess: turns a batch of the data's first field into the model's input, as in `solvent.train`.
     :param account: as in `solvent.train`.
     :param request: the task's terms. ``assurance`` is ``full`` by default. With ``start=Start(fine_tunes=TASK)``, that
         task's weights are evaluated instead of the model's own.
-    :param output: the key or the index of the output to score, if the model returns several and its loss does not tell.
-    :param local: True to evaluate in this process, on all its cores, or a GPU such as ``"cuda:1"``. The results are
-        the network's, bit for bit. ``budget``, ``account`` and the market's terms are ignored; a ``start`` is refused.
+    :param output: the key or the index of the output to score, if the model returns several and Solvent cannot infer
+        the right one from the model's loss.
+    :param local: True to evaluate in this process, on all its cores, or a GPU such as ``"cuda:1"``. The results are the
+        network's, bit for bit. ``budget``, ``account`` and the terms in ``request`` that concern workers and prices are
+        ignored. A ``request`` with a ``start`` is refused.
     :raises BudgetExceeded: if the price exceeds ``budget``, or you decline it.
     :raises NoResult: if the task ends without results, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for unreadable data, an ambiguous output or target, or a model that is unsupported or whose

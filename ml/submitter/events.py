@@ -60,7 +60,10 @@ class TaskReplaced:
 
 @dataclass(frozen=True)
 class RoundFinished:
-    """A round has ended, without ``late`` tasks. ``number`` counts from 0, and repeats after a refuted proof."""
+    """A round has ended. ``late`` is the number of its tasks that came too late, and were left out.
+
+    ``number`` counts from 0. After a refuted proof, rounds are repeated with the same numbers.
+    """
 
     number: int
     title: str
@@ -75,7 +78,10 @@ class RoundFinished:
 
 @dataclass(frozen=True)
 class RunFinished:
-    """Every proof behind the model of ``task`` has settled. Amounts are in nano-SOLV."""
+    """The run's model is final: ``task``, which produced it, and the tasks that it builds on have settled.
+
+    ``paid`` is for the tasks, and ``fees`` are the transaction fees, both in nano-SOLV.
+    """
 
     task: bytes
     paid: int
@@ -121,7 +127,7 @@ class Display:
         print_line(line, self._stream, is_prose=False)
 
     def clear(self) -> None:
-        """Take the bars off a terminal, so that others can print. The next report draws them below that."""
+        """Erase the bars from a terminal, so that other code can print. The next report draws them again below."""
         if self._display_in_notebook is None and self._stream.isatty():
             erase = (CURSOR_TO_PREVIOUS_LINE + CLEAR_REST_OF_LINE) * len(self._bars)
             print(erase, end="", file=self._stream, flush=True)
@@ -178,7 +184,7 @@ class Display:
 
 
 class BriefDisplay(Display):
-    """The display of a call that reports its own result. A log file gets only stages that last. Mutable."""
+    """A `Display` for a call that prints its own result. It leaves short stages out of a log file. Mutable."""
 
     def __init__(self, stream: IO[str] | None = None) -> None:
         super().__init__(stream)

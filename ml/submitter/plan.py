@@ -42,7 +42,7 @@ class Score(NamedTuple):
 
     @property
     def is_measured(self) -> bool:
-        """Whether a metric is known. It is not without a test set, or in the dry run for a quote."""
+        """Whether a metric is known. False without a test set, and while a plan is only being priced."""
         return self.loss is not None or (self.accuracy is not None and self.accuracy >= 0)
 
     def __str__(self) -> str:
@@ -68,9 +68,11 @@ class Job:
     variant: str = ONLY_VARIANT
     """Which of the plan's `Plan.variants` it trains."""
     is_interim: bool = False
-    """Whether the next round may start from its proof before that settles. If the task is lost, it is replaced once."""
+    """Whether the next round may start from this task's result before the task settles. If such a task ends without a
+    model, it is replaced once."""
     checkpoints: tuple[int, ...] = ()
-    """Earlier steps whose states are downloaded too. The request's ``checkpoint_interval`` must divide them."""
+    """Earlier steps whose states are downloaded too. Each must be a multiple of the request's
+    ``checkpoint_interval``."""
 
 
 @dataclass(frozen=True)
@@ -88,7 +90,7 @@ class Finished:
 
 @dataclass(frozen=True)
 class Round:
-    """A round's finished tasks by key, the score of the best model or of their merge, and its duration."""
+    """A round's finished tasks by key, the score of their best or merged model, and the round's duration."""
 
     tasks: dict[str, Finished]
     score: Score = UNSCORED
@@ -162,7 +164,10 @@ class Plan(ABC):
         return NEVER
 
     def count_required(self, jobs: int) -> int:
-        """Return how many of a round's ``jobs`` must finish. Stragglers then get as long again as those took."""
+        """Return how many of a round's ``jobs`` must finish.
+
+        If that many have finished after 60 seconds, the others get another 60 seconds by default (`Run.patience`).
+        """
         return jobs
 
 

@@ -51,7 +51,9 @@ class Request:
     """The terms of a task. A field that is None gets a default that suits the task. Raises `InvalidRequest`."""
 
     start: Start = FRESH
+    """Where the training starts and stops; by default from scratch, to the end."""
     hosting: Hosting = UPLOADED
+    """URLs from which workers fetch the task's files; by default the files are uploaded."""
 
     mode: str = field(
         default=tasks.EXACT,
@@ -96,7 +98,8 @@ class Request:
             "those on which each verifier is checked.",
         ),
     )
-    """Segments that each verifier replays, besides the initialization; in a full audit, those that it is checked on."""
+    """How many segments each verifier replays, besides the initialization. With ``assurance="full"``, a verifier
+    replays its whole share of the segments, and this is the number on which its own work is checked."""
 
     verifiers: int = field(
         default=1,
@@ -106,7 +109,8 @@ class Request:
             "audits are divided among more.",
         ),
     )
-    """At least so many. If the stake of one audit would keep ordinary bonds out, it is split among more."""
+    """The minimum number of verifiers. If an audit needs more stake than most verifiers have, it may be divided among
+    more verifiers, who each stake less."""
 
     price_limit: int | None = field(
         default=None,
@@ -118,7 +122,8 @@ class Request:
             shown_default=(DEFAULT_PRICE_LIMIT, f"the market price, at most {DEFAULT_PRICE_LIMIT}"),
         ),
     )
-    """The gas price that you offer, in nano-SOLV; by default the market's, up to 100. A tiny task may pay more."""
+    """The price that you offer per gas, the unit of computation, in nano-SOLV. The default is the market price, up to
+    100. A tiny task's price may be raised towards its workers' transaction fees."""
 
     training_blocks: int | None = field(
         default=None,
@@ -145,7 +150,8 @@ class Request:
             metavar="WORKER",
         ),
     )
-    """Addresses of the workers that may read the task, or the name of one group; nobody else can. Empty: everybody."""
+    """Makes the task private: the addresses of the only workers that may read it, or the name of one group, which is
+    such a list stored on chain. If this is empty, everybody can read the task."""
 
     challenge_blocks: int | str | None = field(
         default=None,
@@ -175,7 +181,8 @@ class Request:
             "so that it loses on average.",
         ),
     )
-    """What tampering with the model might be worth, in SOLV. Stake and audits are sized so that it loses on average."""
+    """What tampering with the model might be worth, in SOLV. The solver's stake and the audits are sized so that such
+    tampering loses money on average."""
 
     min_speed: float | None = field(
         default=None,
@@ -187,8 +194,9 @@ class Request:
             estimate_note="Its deadlines assume {:,g} GFLOP/s, which its workers must promise (--min-speed).",
         ),
     )
-    """Draw only workers that promise this many GFLOP/s, and set the deadlines by it. By default there is none, unless
-    the training would not fit the network's longest deadline; then it is the lowest power of two that does."""
+    """Draw only workers that promise this many GFLOP/s, and set the deadlines by it. By default there is no minimum. If
+    the training would then not fit the network's longest deadline, the default is the lowest power of two with which it
+    fits."""
 
     def __post_init__(self) -> None:
         self._validate_combinations()

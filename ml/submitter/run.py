@@ -102,7 +102,8 @@ def submit(
     """Start a run, and return it once its first tasks are on chain. Iterate over it, or call `Run.result`.
 
     :param source: a `TrainingConfig`, a task file, or a compiled folder or its URL.
-    :param budget: the most to pay, in SOLV, as ``2`` or ``"2 SOLV"``. It covers tasks, transaction fees and holders.
+    :param budget: the most to pay, in SOLV, as ``2`` or ``"2 SOLV"``. It covers tasks, transaction fees and holders'
+        pay.
     :param plan: `Single`, `Parts`, `Shards`, `Sweep`, or one of your own.
     :param request: the terms of each task, such as audits, mode and readers.
     :param name: the run's name, by default the file's. If it is taken, a number is added.
@@ -137,7 +138,8 @@ def submit(
 class Run:
     """A training on the network, from `submit` or `Run.open`. Iterating advances it and yields its events.
 
-    Nothing is paid between two events. Tasks on chain continue without a process, and `Run.open` resumes. Mutable.
+    The run pays nothing while your code handles an event. If your process ends, the tasks that are on chain continue,
+    and `Run.open` resumes the run. Mutable.
     """
 
     def __init__(self, seed: bytes, client: Client, folder: Path, journal: Journal, compile_for: Compile) -> None:
@@ -155,7 +157,8 @@ class Run:
         self.threads = 1
         """The number of threads that score models."""
         self.patience = 1.0
-        """How long a round waits for stragglers, as a multiple of the time that its required tasks took."""
+        """How long a round waits for its other tasks once enough have finished (`Plan.count_required`), as a multiple
+        of the time that the finished tasks took."""
         self._collector = collector.Collector()
 
     # --- Creating and opening a run. Nothing here pays.
@@ -173,10 +176,11 @@ class Run:
         batch_size: int | None = None,
         former_name: str = "",
     ) -> Run:
-        """Compile a run without paying; read its `quote`, then `start` it, or it is discarded.
+        """Compile a run without paying. Read its `quote`, then `start` it. A run that is never started is discarded.
 
-        ``seed`` is the payer's secret key. ``steps`` and ``batch_size`` override the file's. The run also answers to
-        a ``former_name``. The rest is as in `submit`. Raises `InvalidRequest`, `CaptureFailed` or `NotMeasurable`.
+        ``seed`` is the payer's secret key. ``steps`` and ``batch_size`` override the file's. ``former_name`` is a
+        second name by which the run can be opened. The rest is as in `submit`. Raises `InvalidRequest`, `CaptureFailed`
+        or `NotMeasurable`.
         """
         if not isinstance(plan, Plan) or not isinstance(plan.rule, Rule):
             raise InvalidRequest(f"`plan` is {plan!r}; it must be a plan, such as Parts(200, until=Rule(accuracy=0.9))")
@@ -250,7 +254,7 @@ class Run:
 
     @cached_property
     def quote(self) -> Quote:
-        """The run's maximum cost, round by round, excluding adopted tasks."""
+        """The run's maximum cost, round by round, excluding tasks that were added with `adopt`."""
         paid_rounds = []
         for entry in self.journal.get_round(0).values():
             if entry.is_adopted:
@@ -284,9 +288,10 @@ class Run:
         self.journal.request["price_limit"] = self.request.price_limit
 
     def adopt(self, task: bytes, spec: TaskSpec, earlier: Mapping[bytes, int] | None = None) -> None:
-        """Before `start`, make a task that was sent without this journal the run's first, so that it is not paid again.
+        """Make a task that was submitted outside this run the run's first task, so that it is not paid for again.
 
-        The task need not have reached the chain. ``earlier`` has its ancestors' costs, in nano-SOLV.
+        Call this before `start`. The task need not have reached the chain. ``earlier`` has the costs of the tasks that
+        it continues, in nano-SOLV, by task id.
         """
         for ancestor, paid in (earlier or {}).items():
             self.journal.entries.append(
@@ -407,7 +412,10 @@ class Run:
         context.key_watch.rotate_exposed()
 
     def check_proofs(self, waits: bool = False) -> Generator[Event, None, None]:
-        """Roll back the rounds of a refuted proof, and submit nothing. If it ``waits``, the others settle first."""
+        """Roll back the rounds that depend on a refuted proof, without submitting a task.
+
+        With ``waits=True``, also wait until the other proofs of the finished rounds have settled.
+        """
 
         def check(context: RunContext) -> Steps:
             if not context.budget.recover():
@@ -445,7 +453,7 @@ class Run:
         return True
 
     def rounds(self, timeout: float | None = None) -> Iterator[RoundFinished]:
-        """Advance the run as `follow` does, but yield only finished rounds, and log delays."""
+        """Advance the run as `follow` does, but yield only finished rounds, and log what holds the run up."""
         for event in self.follow(timeout):
             if isinstance(event, RoundFinished):
                 yield event
@@ -500,15 +508,19 @@ class Run:
             self.journal.write(self.folder)
 
     def set_budget(self, budget: float | str) -> None:
-        """Set the budget, in SOLV, including fees and what has been paid. Raises `InvalidRequest` or `RunBusy`."""
+        """Set the run's total budget, in SOLV. Transaction fees and what is already paid count towards it.
+
+        Raises `InvalidRequest` or `RunBusy`.
+        """
         with self.editing() as journal:
             journal.set_budget(parse_solv(budget, "budget"))
 
     def retry(self) -> None:
         """Mark the current round's failed, expired, cancelled or pruned tasks for resubmission. Raises `RunBusy`.
 
-        If one has expired, or was cancelled and lacks the workers that it requires, those may be gone for good. So the
-        run continues with today's workers, and logs what they guarantee.
+        If a task has expired, or was cancelled and lacks the workers that it requires, the workers for which the run
+        was priced may be gone for good. The run is then priced again for the current workers, and logs what they
+        guarantee.
         """
         cause = ""
         with self.editing() as journal:

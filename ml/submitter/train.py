@@ -136,18 +136,21 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     The price is shown first. If the call is interrupted, the task continues, and the same call resumes it, also after a
     restart. A training that has finished is loaded at no cost; give another ``name`` to train again.
 
-    Solvent does not see a loop that you wrote. It prints which field goes to which argument, the batches and the number
-    of updates, and compares only that step with PyTorch. Check that these are what your loop has.
+    Solvent does not see a loop that you wrote. It builds its own training step, and compares only that step with
+    PyTorch. It prints which field of the data goes to which argument, the batches, and the number of updates. Check
+    that these match your loop.
 
-    In exact mode, the same seed and inputs give the same weights, and another seed is another training. The seed is
-    the ``request``'s, else the trainer's, else that of ``torch.manual_seed`` (docs/reference/models.md#seeds). Under a
-    ``name`` that is paid for, the earlier seed replaces the last two, with a warning.
+    In exact mode, the same seed and inputs give the same weights, and another seed is another training. The seed is the
+    ``request``'s, else the trainer's, else that of ``torch.manual_seed`` (docs/reference/models.md#seeds). If you have
+    already paid for a task with this ``name``, its seed replaces the trainer's or PyTorch's, with a warning.
 
-    ``train(trainer, budget=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and
-    returns what that does. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``; with
-    ``epochs`` or ``steps``, leave the trainer out. These calls always ``advance``. They run one task or, if a
-    callback may stop or change the training, one up to each evaluation or checkpoint. They take the library's own
-    keywords too, such as ``resume_from_checkpoint``, ``datamodule`` and ``ckpt_path``.
+    ``train(trainer, budget=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and has
+    the same return value. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``. If you give
+    ``epochs`` or ``steps``, leave Lightning's trainer out.
+
+    These calls always act as with ``advance=True``. They run one task, unless a callback may stop or change the
+    training: then a task ends at each evaluation or checkpoint. They take the library's own keywords too, such as
+    ``resume_from_checkpoint``, ``datamodule`` and ``ckpt_path``.
 
     :param loss: None if the model returns its own, as Hugging Face models do.
     :param data: arrays, tensors, a data frame, a ``Dataset`` or ``DataLoader``, a path, or a pair (train, test).
@@ -156,24 +159,28 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param scheduler: from ``torch.optim.lr_scheduler``; stepped after every step, unless ``schedule_interval="epoch"``.
     :param validation: held-out samples that score the model, in any form that ``data`` may have.
     :param metrics: functions of (outputs, targets) by name, evaluated on the held-out samples at the end.
-    :param budget: the most that the whole call may take from the account, in SOLV: tasks, transaction fees and
-        holders' pay. Without it, you are asked.
-    :param limit: the older cap, in SOLV. It bounds only the escrow, and transaction fees come on top. For a trainer
-        that evaluates or saves before its end, it is the same as ``budget``.
-    :param name: the task's name, which is public on chain. The id of an earlier task (``0x...``) confirms that it is
-        this training, where Solvent cannot tell.
+    :param budget: the most that the whole call may take from the account, in SOLV: tasks, transaction fees and holders'
+        pay. Without ``budget`` or ``limit``, you are asked to confirm the price.
+    :param limit: an older kind of cap, in SOLV. It bounds only the escrow, and transaction fees come on top. For a
+        trainer that evaluates or saves before its end, it is the same as ``budget``.
+    :param name: the task's name, which is public on chain. If Solvent cannot tell whether an earlier task is the same
+        training, give that task's id (``0x...``) as the name to confirm that it is.
     :param account: a `Submitter`, or the secret of the paying account or of its proxy; optional on a development
         chain. The node is at ``SOLVENT_URL``, or on this machine.
-    :param request: ``assurance``, ``value``, audits, verifiers and mode: see `solvent.ml.submitter.Request`.
-    :param advance: for a call inside your loop: optimizer and scheduler go in as they are and come back advanced,
-        and the same call again trains further. After a restart, each such call is recognised and not paid again.
+    :param request: the task's terms, such as its mode and how much of it is audited. See
+        `solvent.ml.submitter.Request`.
+    :param advance: for a call inside your own loop. The training starts from the current state of the optimizer and the
+        scheduler, and updates both. So repeating the call trains further. After a restart, each such call is recognised
+        and not paid again.
     :param certify: a folder for the weights that the model ends with, the trainer's tokenizer, a model card and a
-        certificate (docs/guides/certificates.md). It is checked before anything is paid.
-    :param include_data: also publish in that folder the training rows and the first weights that no base on the hub
-        has, so that anybody can replay it. That includes the trainings which this one continues, but no private task.
+        certificate (docs/guides/certificates.md). Solvent checks that the folder is usable before anything is paid.
+    :param include_data: also publish the training rows and the first weights in the ``certify`` folder, so that anybody
+        can replay the training. The inputs of the trainings that this one continues are published too. Weights that a
+        base model on the Hugging Face Hub has are left out, and so are the inputs of private tasks.
     :param local: True to train in this process, on all its cores, or a GPU such as ``"cuda:1"``. That needs no node,
-        and ignores ``budget``, ``limit``, ``name``, ``account`` and the market's terms. The same program, data, first
-        weights and seed give the same bits on every supported machine. A killed run resumes (docs/guides/local.md).
+        and ignores ``budget``, ``limit``, ``name``, ``account`` and the terms in ``request`` that concern workers and
+        prices. The same program, data, first weights and seed give the same bits on every supported machine. A killed
+        run resumes (docs/guides/local.md).
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/reference/models.md); ``matmul="int8"`` for cheaper linear layers
         (docs/guides/int8.md); ``features`` and ``mapped`` (docs/guides/private-data.md).

@@ -36,8 +36,11 @@ from solvent.runtime.pallets import tasks
 
 
 class Division(NamedTuple):
-    """The shape of a data-parallel training for `train_together`. By default it has four ``shards``, automatic
-    ``rounds`` and ``merging``, and the file's ``steps`` and ``batch_size``."""
+    """How `train_together` divides a data-parallel training.
+
+    The defaults are four ``shards``, automatic ``rounds`` and ``merging``, and the task file's ``steps`` and
+    ``batch_size``.
+    """
 
     shards: int | None = None
     rounds: int | None = None

@@ -53,7 +53,8 @@ MERGED = "merged"
 class Shards(Plan):
     """Train data-parallel on ``count`` solvers, and stop once the rule ``until`` is met.
 
-    By default, ``rounds`` and ``merging`` (``"mean"`` or ``"momentum"``) suit the optimizer. Raises `InvalidRequest`.
+    Each solver trains on its own share of the samples, a shard, and the models are merged after each round. By default,
+    ``rounds`` and ``merging`` (``"mean"`` or ``"momentum"``) are chosen to suit the optimizer. Raises `InvalidRequest`.
     """
 
     count: int = 4
@@ -61,7 +62,7 @@ class Shards(Plan):
     merging: Merging | None = None
     until: Rule = NEVER
     quorum: int | None = None
-    """How many shards a round needs; by default three quarters."""
+    """How many shards must finish in each round; by default three quarters, rounded up."""
 
     def __post_init__(self) -> None:
         if self.count < 2:

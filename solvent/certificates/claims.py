@@ -62,8 +62,9 @@ class Doubt:
 class Claim:
     """One thing that a folder says.
 
-    :ivar subject: ``weights``, ``configuration``, ``training``, ``computation``, the path of a score, ``README.md``
-        for scores that only the card has, or ``test rows`` for a measurement.
+    :ivar subject: What the claim is about: ``weights``, ``configuration``, ``training``, ``computation`` or the path of
+        a score. It is ``README.md`` for scores that only the model card has, and ``test rows`` for a measurement on
+        your own test rows.
     :ivar standing: What it rests on.
     :ivar how: What is claimed and what was examined, in a few words.
     :ivar unconfirmed: What is present or was asked for, and could not be confirmed.

@@ -89,8 +89,9 @@ class Score:
     :ivar results: The scorer's tables as little-endian float32, one after the other.
     :ivar weights_root: The root of a state that has only the model's tensors.
     :ivar dataset: What the folder's publisher calls the data. Nothing proves it.
-    :ivar version: The version of its statement, which fixes the formulas of its metrics.
-    :ivar drafts: Its rows, if they are generated texts and the folder has them. Refuted ones are among them.
+    :ivar version: The version of the score's JSON file. It determines the formulas of the metrics.
+    :ivar drafts: The evaluated rows, if they are generated texts and the folder has them. This includes texts that the
+        evaluation showed not to be the model's output.
     """
 
     certified: Certified

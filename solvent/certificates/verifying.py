@@ -103,13 +103,15 @@ class Verified:
 
     :ivar certified: The chain, if there was one, and the tasks that made the model.
     :ivar weights: The names of the certified and the uncertified tensors.
-    :ivar scalars: The table of step scalars, such as learning rates, if the folder has it.
+    :ivar scalars: The table of the numbers that change from step to step, such as learning rates, if the folder has it.
     :ivar findings: The details of the `claims`, as sentences: what is ``established``, ``assumed`` and ``unconfirmed``,
         and the ``warnings``.
-    :ivar uncovered: The paths that the chain does not cover and that a loader might read, allowed or not.
-    :ivar harmless: The other paths that the chain does not cover, such as the card and the licence.
-    :ivar missing: The files of the tokenizer or processor that the task fixed and the folder lacks.
-    :ivar scores: The evaluations that settled with these weights. Each shows what its submitter's program gave.
+    :ivar uncovered: The paths that the task did not record, and that a loader such as ``from_pretrained`` might read.
+        Paths that you accepted with ``allow`` are listed too.
+    :ivar harmless: The other paths that the task did not record, such as the model card and the licence.
+    :ivar missing: The files of the tokenizer or processor that the task recorded and the folder lacks.
+    :ivar scores: The evaluations that settled with these weights. Each shows only the result of the program that its
+        submitter chose.
     """
 
     folder: Path
@@ -124,7 +126,7 @@ class Verified:
 
     @property
     def claims(self) -> list[Claim]:
-        """What the folder claims, each with its standing. A verified folder has some that nobody has checked."""
+        """What the folder claims, each with its standing. Even a verified folder has claims that nobody has checked."""
         return self.findings.claims
 
     @property
@@ -160,10 +162,11 @@ def verify_folder(
     :param folder: A folder that ``solvent task result --folder`` wrote. It need not be trusted.
     :param genesis: The network's genesis hash, as bytes or in hex, from a trusted source.
     :param checkpoint: The hash of a trusted block. Without ``client``, it must be one that the certificate contains.
-    :param client: A node, against whose latest finalized block the proof is renewed. Without it, nothing is sent.
+    :param client: A connection to a node. The certificate's proof is then renewed against that node's latest finalized
+        block. Without a client, nothing is sent.
     :param now: The time, in seconds since 1970. Default: the system clock.
-    :param allow: Relative paths of files that you accept although the chain does not cover them, or although they
-        point to other files. A covered file that was changed always fails.
+    :param allow: Relative paths of files that you accept although the task did not record them, or although they point
+        to other files. A recorded file that was changed always fails.
     :param accept_unconfirmed: Return a result whose ``ok`` is false, instead of raising `Unconfirmed`.
     :raises Unconfirmed: The weights are certified, but something else in the folder is not confirmed.
     :raises NotChecked: Nothing could be checked.

@@ -44,7 +44,10 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class SubmittedTask:
-    """A task on chain; ``name`` is its id. Polling it rotates its keys if a worker has left its group."""
+    """A task on chain; ``name`` is its id.
+
+    If the task is private and a worker has left its group of readers, polling the task rotates its encryption keys.
+    """
 
     name: bytes
     submitter: Submitter = field(repr=False)
@@ -57,7 +60,8 @@ class SubmittedTask:
     def follow(self, timeout: float | None = None) -> Iterator[Snapshot]:
         """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed.
 
-        For the account's own task, it also downloads the model before settlement, and demands it if it does not come.
+        For the account's own task, it also downloads the model before settlement, and demands it on chain if the solver
+        does not deliver it.
         """
         return self._follow(timeout)
 

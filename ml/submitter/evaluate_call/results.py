@@ -21,7 +21,7 @@ class Evaluation:
     """What `solvent.evaluate` returns."""
 
     task: bytes
-    """The id of its task. That of a local one is a digest of its inputs, and no chain knows it."""
+    """The id of the evaluation's task. A local evaluation's id is a hash of its inputs, and no chain knows it."""
     scorer: str
     """``classification``, ``regression`` or ``tokens``."""
     metrics: dict[str, float]
@@ -31,7 +31,7 @@ class Evaluation:
     data_root: bytes
     """The root of the evaluated rows."""
     cost: int
-    """What the task and its transactions cost, in nano-SOLV, whichever call paid that; 0 for a local one."""
+    """What the task and its transactions cost, in nano-SOLV, even if an earlier call paid; 0 for a local evaluation."""
 
 
 def read_evaluation(task: bytes, scorer: str, tables: Mapping[str, bytes], data: DataSource, cost: int) -> Evaluation:

@@ -37,8 +37,8 @@ class Start:
     """
 
     continues: bytes | Path | None = None
-    """The id of a settled task whose final state, with the optimizer, is the start. With the same task file, the
-    schedule resumes where that task stopped. Only a local run can continue a state file instead."""
+    """The id of a settled task. The training starts from its final state, including the optimizer's. With the same task
+    file, the schedule resumes where that task stopped. Only a local run can take the path of a state file instead."""
     fine_tunes: bytes | Path | None = None
     """The id of a settled task whose weights are used where names and shapes match. The optimizer starts afresh."""
     first_step: int | None = None

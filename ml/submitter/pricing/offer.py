@@ -51,17 +51,18 @@ class Offer(NamedTuple):
 
     @property
     def options(self) -> Options:
-        """What is submitted besides the spec."""
+        """The settings that are submitted with ``spec``, the task's specification."""
         return self.needs.options
 
     @property
     def assurance(self) -> tasks.Assurance:
-        """The chance that a single false segment is caught, the solver's loss, and the value that this deters."""
+        """The chance that a single false segment is caught, the stake that the solver then loses, and the highest gain
+        for which tampering still loses money on average, if no verifier colludes."""
         return self.guarantee.assurance
 
     @property
     def guarantee(self) -> Guarantee:
-        """The verifiers that could be drawn, for whom `assurance` holds, and what the task requires of the draws."""
+        """What `assurance` rests on: the verifiers that could be drawn, and the task's requirements for the draws."""
         return cast(Guarantee, self.needs.guarantee)
 
 

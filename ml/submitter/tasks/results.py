@@ -47,9 +47,10 @@ PROVEN = (PROVED, AUDITING, DISPUTED, SETTLED)
 
 @dataclass(frozen=True)
 class Trained:
-    """The final state of the task with id ``name``, with the optimizer. ``bundle`` scores it, if it is here.
+    """The final state of the task with id ``name``: the tensors of its model and its optimizer.
 
-    If it is the result of a trainer's run, the arrays of ``state`` may be read-only.
+    ``bundle`` is the compiled task, which is needed to score the model; None if this machine does not have it. After a
+    trainer's run, the arrays of ``state`` may be read-only.
     """
 
     name: bytes
@@ -102,7 +103,8 @@ class Trained:
     def certify(self, folder: Path | str, client: Client, *, include_data: bool = False) -> int:
         """Write what ``save_pretrained`` would, the trainer's tokenizer, a certificate and a model card.
 
-        It warns if the tokenizer cannot be found, or if it moved files, such as another task's model, to a backup.
+        It warns if the tokenizer cannot be found. It also warns if it has moved files that were in the folder, such as
+        another task's model, to a backup.
 
         :param include_data: as in `solvent.train`.
         :returns: The number of tensors.

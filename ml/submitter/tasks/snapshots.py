@@ -55,7 +55,11 @@ SILENCE_BLOCKS = 10
 
 @dataclass(frozen=True)
 class Snapshot:
-    """A task's state on chain: its record, latest heartbeat (step and loss), audits, and noise profile."""
+    """A task's state on chain.
+
+    ``task`` is its record, ``step`` and ``loss`` are from its latest heartbeat, and ``board`` has its audits. In
+    tolerant mode, ``finding`` is the result of measuring the task's rounding noise before the training.
+    """
 
     task: Task
     step: int
@@ -67,19 +71,19 @@ class Snapshot:
     seconds_left: int | None = None
     """Seconds left in the challenge window, or to answer a demand for the model, at the chain's nominal block time."""
     is_demanded: bool = False
-    """Whether a demand for the model is open."""
+    """Whether the solver has yet to answer a demand, made on chain, that it deliver the model."""
     update_ends: Sequence[int] = ()
     """If gradients are accumulated: the steps of the schedule after which the optimizer has updated, if known."""
     min_speed: float = 0.0
     """The GFLOP/s that its workers must promise, while it waits for a solver."""
     shortage: str = ""
-    """The workers that it requires and lacks, if it waits for that reason."""
+    """If the task waits because the network lacks workers that it requires: a description of those workers."""
     is_version_common: bool = False
-    """Whether a `Watcher` has found that all workers support its runtime version, so that this is not why it waits."""
+    """Whether all workers were found to support the task's runtime version. If so, the version is not why it waits."""
     declines: Declines | None = None
     """The solvers that have declined it, until one accepts."""
     silences: tuple[Silence, ...] = ()
-    """The workers that should accept or compute and are silent, as a `Watcher` has found."""
+    """The workers that should be accepting or computing the task, but were found to be probably offline."""
 
     def count_updates(self, steps: int) -> int:
         """Return the number of optimizer updates in the task's first ``steps``."""
@@ -164,7 +168,8 @@ class Snapshot:
 
     @property
     def has_training_loss(self) -> bool:
-        """Whether there is a loss to show. An evaluation reports that of one batch, which looks like its score."""
+        """Whether there is a loss to show. False for an evaluation: the loss that it reports is of one batch, and would
+        be mistaken for its score."""
         return self.loss is not None and not is_evaluation(self.task.spec.scalar_names)
 
     def __str__(self) -> str:
