@@ -37,7 +37,7 @@ whereas the presets in the source folder `runtime/` keep those of the first rele
 
 The chain counts time in blocks. This page converts them to rounded times: on `testnet`, 300 blocks of 2 s are 10 min.
 A real deadline is usually later than the table says. Most deadlines add time for the task's size, \
-and the count of blocks that they use [can pause](../design/disputes.md#timeouts).
+and the chain's clock for deadlines [can pause](../design/disputes.md#timeouts).
 A development chain (`solvent dev`) makes blocks as it needs them, so its times can be shorter or longer.
 
 The tables use these terms:
@@ -52,7 +52,7 @@ and gives a *verdict*: pass or fail.
 false witness: a *forced error*.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false.
   Finding a forced error wins a *jackpot* from an account called the *pot*. \
-The *replay's price* is that of the segments which the witness covers.
+The *replay's price* is the verifier's fee for those segments that whistleblowers can recheck.
 - A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
 Its *noise profile* measures its rounding noise before training.
 - A *placement* is a set of a task's files that paid *holders* store. \
@@ -80,8 +80,8 @@ From runtime version 7, a worker shows that it is online by renewing a *lease*. 
 If it [goes offline](../design/incentives.md#workers-that-go-offline), the lease expires and it gets no new jobs.
 The times below hold on all presets but `dev`, which has no leases. No vote changes them.
 
-Renewals are free, so a large network limits their number. Above the number of workers in the last column, \
-each time grows in proportion.
+Renewals are free, so a large network limits their number. The table's last column gives a number of workers. \
+With more workers than that, the time in that row grows in proportion.
 For example, 900 solvers are twice 450, so a solver's lease then lasts 2 h.
 
 | what | blocks | time | grows above |
@@ -163,7 +163,7 @@ ROWS = (
         "share of its fee that a verifier loses if its verdict is not followed by a witness or a dispute",
         PERCENT,
     ),
-    Row("market.forced_rarity", "passed audits for each forced error, on average", NUMBER),
+    Row("market.forced_rarity", "on average, one in this many passed audits has a forced error", NUMBER),
     Row("market.jackpot", "reward for finding a forced error, as a multiple of the replay's price", RATIO),
     Row("market.jackpot_share", "a task's payment into the pot, as a multiple of the replay's price", RATIO),
     Row("market.maximum_workers", "most workers in a role", NUMBER),
@@ -182,7 +182,7 @@ ROWS = (
     Row("market.audit_acceptance_blocks", "a verifier's time to accept an audit"),
     Row("market.verdict_blocks", "a verifier's time to give its verdict"),
     Row("market.dispute_opening_blocks", "a verifier's time to publish its witness, or to open a dispute"),
-    Row("market.accusation_blocks", "a solver's time to contest a failed audit of a tolerant task"),
+    Row("market.accusation_blocks", "a solver's time to contest the verdict *fail* in a tolerant task"),
     Row("market.challenge_blocks", "time to challenge a proof (the challenge window)"),
     Row("market.profile_blocks", "time to challenge a noise profile"),
     Row("market.reveal_blocks", "a whistleblower's time to reveal a bet"),
