@@ -17,11 +17,17 @@ class Rule(Enum):
 
     REPEATED = "reuse", "repeats a training, from the same initial weights or from its result"
     NAMED = "reuse", "repeats a training under its `name`, from other initial weights"
-    RESTARTED = "reuse", "may be a restart, and either only random layers differ or the result was never loaded"
+    RESTARTED = (
+        "reuse",
+        "may be a restart and differs only in random layers, or may restart a training whose result was never loaded",
+    )
     OTHER_WEIGHTS = "ask", "may be a restart, but other weights differ too and the result was loaded before"
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
     OTHER_COMPILER = "replay", "may repeat a training that another release of Solvent or PyTorch compiled"
-    UNDECIDED = "ask", "cannot be decided by that replay, and its `name` is not the earlier task's id"
+    UNDECIDED = (
+        "ask",
+        "may repeat such a training, but the **replay** (see below) could not tell, and you have not confirmed it",
+    )
     NAME_TAKEN = "ask", "has the `name` of another training"
     UNPAID = (
         "new",
