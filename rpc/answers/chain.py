@@ -42,8 +42,8 @@ class EraJson(TypedDict):
 
 class CallJson(TypedDict):
     """A body item, decoded. ``arguments`` are an object as the metadata describes it, or bytes that do not decode. An
-    inherent has no signer, nonce, tip or era. If the signer is a proxy, the call is the one that it carries, and
-    ``proxyFor`` is the account that makes it."""
+    inherent has no signer, nonce, tip or era. If a proxy key signed for another account, ``proxyFor`` is that account.
+    ``pallet``, ``call`` and ``arguments`` then describe the call that the proxy makes for it."""
 
     hash: HashJson
     pallet: str

@@ -29,7 +29,7 @@ ReasonJson = Annotated[str, Word(Reason)]
 
 
 class ClocksJson(TypedDict):
-    """The time that each party has left, in finalized blocks."""
+    """The time that each party has left for its moves, as a number of blocks on the chain's clock."""
 
     defender: AmountJson
     challenger: AmountJson
@@ -72,7 +72,8 @@ class ClaimJson(TypedDict):
 
 
 class GameplaceJson(TypedDict):
-    """The Merkle node that the bisection has reached. It covers leaves ``first`` to ``last`` of ``width``."""
+    """The Merkle node that the bisection has reached. The tree has ``width`` leaves, and this node covers those from
+    ``first`` to ``last``."""
 
     level: TreeJson
     width: int
@@ -215,8 +216,11 @@ class RegistersJson(TypedDict):
 
 
 class LeafJson(TypedDict):
-    """The group of scalar operations at which a dispute ended, both claims, and the chain's result. ``register`` is the
-    first register whose values differ."""
+    """The end of a dispute's bisection. That is usually a *group* of at most 64 scalar operations, which the chain
+    executes. ``claimed`` is the defender's result, and ``computed`` the chain's.
+
+    The operations keep their intermediate values in 32 *registers*. ``register`` is the first one in which the two
+    results differ."""
 
     kind: Literal["group", "operand", "pack", "silence"]
     step: int
@@ -246,8 +250,14 @@ class SumJson(TypedDict):
 
 
 class DisputeDetailJson(_DisputeJson):
-    """A dispute with its moves, bisection levels, leaf and payments. The transaction fees of both sides' moves go from
-    the dispute's bond to the treasury. They are in ``feesFromBond``, and not among the ``payments``."""
+    """A dispute with its moves and payments.
+
+    The parties bisect several Merkle trees in turn, the ``levels``: from a segment to one step, one tensor, and a few
+    scalar operations. ``leaf`` is where they ended. The words with ``pack`` concern a step's last action, which packs
+    its results into the next state.
+
+    The transaction fees of both sides' moves go from the dispute's bond to the treasury. They are in ``feesFromBond``,
+    and not among the ``payments``."""
 
     claim: ClaimJson
     moves: list[MoveJson]

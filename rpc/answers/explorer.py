@@ -125,7 +125,7 @@ class WorkerJson(TypedDict):
 
 
 class UnbondingJson(TypedDict):
-    """Unbonding funds, and the height at which they can be withdrawn."""
+    """Unbonding funds, which can be withdrawn from clock height ``release`` on."""
 
     role: RoleJson
     amount: AmountJson
@@ -205,10 +205,20 @@ class EarningJson(TypedDict):
 class HoldJson(TypedDict):
     """Held funds, with the reason and the task, placement, dispute or role that it refers to.
 
-    ``reason`` is ``stake`` or ``rewards`` (of a validator), ``bond``, ``task``, ``tab``, ``prepaid``, ``commit``,
-    ``dispute``, ``demand``, ``witness``, ``place``, ``chunk``, ``default``, ``group``, ``join``, ``proxy``,
-    ``governance``, ``proposal`` or ``payment``. Funds whose reason the node cannot find, for example because it has no
-    index, are listed as ``other``.
+    ``reason`` is one of:
+
+    - ``stake``, ``rewards``: a validator's stake; the validators' unpaid rewards, in the treasury's account.
+    - ``bond``: a worker's or holder's bond.
+    - ``task``: a task's escrow.
+    - ``tab``, ``prepaid``: transaction fees that are paid at the end of a job, or in advance.
+    - ``commit``, ``dispute``, ``demand``, ``witness``, ``chunk``: the deposit for a challenger's commitment, a dispute,
+      a demand, a bet, or a chunk challenge.
+    - ``place``: the pay for a placement's holders.
+    - ``default``: the part of a slash that pays for storing lost blobs again.
+    - ``group``, ``join``: the deposit for a named allowlist, or for a request to join one.
+    - ``proxy``, ``proposal``, ``payment``: the deposit for a proxy, a public proposal, or a request to the treasury.
+    - ``governance``: the locked tokens of a voter or a council candidate.
+    - ``other``: the node cannot find the reason, for example because it has no index.
     """
 
     reason: str

@@ -241,7 +241,7 @@ class ConstantJson(TypedDict):
 
 
 class PalletJson(TypedDict):
-    """A runtime module. All ``constants`` are listed under ``system``."""
+    """A runtime module. The pallet ``system`` lists the ``constants`` of all pallets; the others list none."""
 
     name: str
     storage: list[StorageJson]
@@ -321,8 +321,8 @@ class MethodsJson(TypedDict):
 
 
 class InBlockJson(TypedDict, total=False):
-    """The status of a watched extrinsic, as one key whose value is the hash of the block or of the replacing
-    extrinsic."""
+    """The status of a watched extrinsic. Exactly one field is set. ``usurped`` is the hash of the extrinsic that
+    replaced it, and each other field is the hash of a block."""
 
     inBlock: HashJson
     retracted: HashJson

@@ -52,7 +52,21 @@ ShortageJson = Annotated[ObjectJson, Rendered(Shortage)]
 
 
 class LeftOutJson(TypedDict):
-    """The number and stake of the verifiers that were excluded from a draw for one ``reason``."""
+    """The number and stake of the verifiers that were excluded from a draw for one ``reason``. Each verifier counts
+    under the first reason that applies to it:
+
+    - ``submitter``, ``role``: it submitted the task, or has had another role in it, such as solver.
+    - ``replaced``: it was already drawn for this proof, and lost that audit.
+    - ``allowlist``: the task is private, and does not list it.
+    - ``price``, ``paused``: its ask is above the task's price limit, or is paused.
+    - ``version``: it has not declared the runtime version that the task needs.
+    - ``footprint``, ``window``, ``speed``: the task needs more memory or disk, a longer challenge window, or a higher
+      speed than it offers.
+    - ``private``: it takes no private tasks.
+    - ``bond``, ``stake_limit``: the job would lock more than its bond, or more than its limit for one job.
+    - ``changed``: it changed its offer too late for this draw.
+    - ``busy``: it has too many jobs, or too little of its bond is free.
+    """
 
     reason: Annotated[str, Word(tasks.Reason)]
     verifiers: AmountJson
@@ -149,7 +163,16 @@ class ProgramFiguresJson(TypedDict):
 class AuditJson(TypedDict):
     """A verifier's audit: the segments that it drew, and those that it found wrong. ``accepted`` is the block in which
     the verifier accepted, and ``deadline`` is a clock height. The ``witness`` is ``proven`` once it can no longer be
-    refuted. If the witness is a forced error, finding it pays ``jackpot``."""
+    refuted. If the witness is a forced error, finding it pays ``jackpot``.
+
+    The ``status`` of an audit that passes goes through these values:
+
+    - ``drawn``, ``accepted``: the verifier is drawn, and then accepts.
+    - ``opened``: its segments are fixed, and it replays them.
+    - ``sealed``: it has passed them, and has posted the hashes of a true and a false witness.
+    - ``called``: a beacon has selected the witness that it must reveal.
+    - ``passed``: it has revealed that witness.
+    """
 
     verifier: AccountJson
     status: Annotated[str, Word(AuditStatus)]
@@ -166,7 +189,7 @@ class AuditJson(TypedDict):
 
 class SegmentJson(TypedDict):
     """A segment between two checkpoints, and the verifiers that passed or failed it. Segment 0 is the initialisation,
-    if the task has one. ``firstStep`` is a step of the task's schedule.
+    if the task has one. ``firstStep`` is a position in the task's schedule.
 
     In a tolerant task, ``magnitude`` is the size of the segment's update, as the solver claims it. If every verifier
     must audit the segment, ``required`` gives the reason:
@@ -188,8 +211,11 @@ class SegmentJson(TypedDict):
 
 
 class ProofJson(TypedDict):
-    """A proof-of-learning with its audits. ``windowEnd`` is the clock height at which the challenge window closes;
-    during the ``hearing`` (reveal phase), it is the block in which the hearing began."""
+    """A proof-of-learning with its audits. Challengers reveal their challenges in the phase ``hearing``, and
+    whistleblowers reveal their bets in the phase ``revealing``.
+
+    ``windowEnd`` is the clock height at which the phase ``window`` or ``revealing`` ends. During a hearing, it is
+    instead the number of the block in which the hearing began."""
 
     attempt: int
     solver: AccountJson
@@ -243,7 +269,8 @@ class ProfileJson(TypedDict):
 
 
 class AncestorJson(TypedDict):
-    """A settled task whose final state another task continues from. ``firstStep`` is the first step of its schedule."""
+    """A settled task whose final state another task continues from. ``firstStep`` is the position in the schedule at
+    which it began."""
 
     task: HashJson
     mode: Annotated[str, Word(Mode)]
@@ -293,19 +320,7 @@ class ReadersJson(TypedDict):
 
 
 class StoredTaskJson(TaskSummaryJson):
-    """A task's on-chain record, without its history. ``lineage`` lists up to 32 tasks that it continues, nearest first;
-    the last one's lineage lists earlier ones. ``brought`` is the uploaded weights that the first of them started from,
-    if any. Its workers must support runtime version ``rules``. If ``readers`` is not null, the task is private, and its
-    workers are drawn from that allowlist. ``losses`` is the blob with the loss of every step, as little-endian f32,
-    once the solver has attached it; all bits are set where a loss is unknown.
-
-    ``assurance`` assumes honest verifiers and a solver that can be slashed. ``pool`` is who could have been drawn to
-    audit the latest proof; null before a draw, or if the runtime did not record it. ``shortage`` is set while
-    the proof waits for the pool in its ``requirements``.
-
-    300,000 blocks after settlement, the chain prunes the program, profile, requirements and proof, which become null.
-    A node with an index still returns the payments.
-    """
+    """A task's on-chain record, without its history. `TaskDetailJson` explains the fields, for the RPC reference."""
 
     lineage: list[AncestorJson]
     brought: BroughtJson | None
@@ -357,7 +372,24 @@ class SilenceJson(TypedDict):
 
 class TaskDetailJson(StoredTaskJson):
     """A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its model.
-    These three lists need the index. ``silences`` is the result of `tasks_silences`."""
+    These three lists need the index. The first fields are those of `TaskSummary`.
+
+    - ``lineage`` lists up to 32 tasks that this one continues, nearest first. For earlier ones, request the last.
+    - ``brought`` is the uploaded weights, if any, from which the last task in ``lineage`` started. If ``lineage`` is
+      empty, it refers to this task.
+    - ``assurance`` assumes honest verifiers, and a solver that can be slashed.
+    - ``pool`` is who could have been drawn to audit the latest proof. It is null before a draw, or if the runtime did
+      not record it.
+    - ``shortage`` is set while the proof waits for a pool that meets the ``requirements``.
+    - ``rules`` is the runtime version that the task's workers must support.
+    - ``readers`` is set if the task is private. Its workers are drawn from that allowlist.
+    - ``losses`` is the blob with the loss of every step, once the solver has attached it. Each loss is a little-endian
+      f32, and an unknown one has all bits set.
+    - ``silences`` is the result of `tasks_silences`.
+
+    300,000 blocks of the clock after settlement, the chain prunes the ``program``, ``profile``, ``requirements`` and
+    ``proof``, which become null. A node with an index still returns the ``payments``.
+    """
 
     continuedBy: list[HashJson]
     evaluatedBy: list[HashJson]
@@ -377,7 +409,7 @@ class ScoreJson(TypedDict):
     - ``private``: the task's results are encrypted.
     - ``unavailable``: the node cannot read or fetch the results, for example because their file was deleted.
     - ``too_large``: the results are in a file above 256 MiB.
-    - ``invalid``: the task is not exact, or the solver's file is not the settled state with a result for every row.
+    - ``invalid``: the task is not exact, or the solver's file differs from the settled state or lacks a row's result.
     """
 
     status: ScoreStatus
@@ -428,7 +460,7 @@ class InputJson(ValueJson):
 
 
 class NodeJson(TypedDict):
-    """A node of the graph; ``gas`` counts scalar operations."""
+    """A node of the graph. Despite its name, ``gas`` counts single scalar operations here, not thousands."""
 
     node: int
     op: str

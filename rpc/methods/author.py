@@ -45,9 +45,9 @@ def invalid(error: InvalidExtrinsic) -> RpcError:
 def submit_extrinsic(node: NodeView, extrinsic: bytes, senderKey: bytes | None = None) -> HashJson:
     """Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. If
     several programs share an account, each should pass its own random `senderKey` of up to 32 bytes. With a
-    `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce. Such a call can fail because
-    this node has recently accepted the same bytes with a `senderKey`. The error's `data.isRepeat` is then true if the
-    two keys are equal, which means that your program sent both."""
+    `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce. The call can fail because
+    this node has recently accepted the identical extrinsic. If that earlier call had your `senderKey`, the error's
+    `data.isRepeat` is true: your own program sent it. If it had another `senderKey`, `data.isRepeat` is false."""
     if senderKey is not None and not 0 < len(senderKey) <= MAX_SENDER_KEY_BYTES:
         raise InvalidParameter("senderKey", f"expected 1 to {MAX_SENDER_KEY_BYTES} bytes, got {len(senderKey)}")
     try:

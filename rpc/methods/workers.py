@@ -121,10 +121,10 @@ def _render_takings(totals: Takings | None) -> TakingsJson | None:
 @TABLE.method("workers_earnings", account=ACCOUNT, limit=LIMIT, cursor=CURSOR)
 def list_earnings(node: NodeView, account: bytes, limit: int | None, cursor: bytes | None) -> PageJson[EarningJson]:
     """List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
-    An entry with the role ``storage`` is a fee that the account paid, and counts as a fee in all totals. Its ``feeFor``
-    is ``storage`` for holders' pay, ``bets`` for bets on witnesses, or ``duties`` for the transaction fees of calls
-    that the chain requires of a worker. Those transaction fees are paid in advance, when the job ends, or out of a
-    bond."""
+    The list also has fees that the account paid. Each has the ``role`` ``storage``, whatever it paid for, and counts as
+    a fee in all totals. Its ``feeFor`` gives the purpose: ``storage`` (holders' pay), ``bets`` (on witnesses) or
+    ``duties``. Duties are calls that the chain requires of a worker. Their transaction fees are charged separately:
+    either in advance, or when the job ends, or out of a bond."""
     indexes = require_index(node)
 
     def show(key: bytes, _: bytes) -> EarningJson:

@@ -36,9 +36,9 @@ export interface MethodTypes {
   /**
    * Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. If
    * several programs share an account, each should pass its own random `senderKey` of up to 32 bytes. With a
-   * `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce. Such a call can fail
-   * because this node has recently accepted the same bytes with a `senderKey`. The error's `data.isRepeat` is then
-   * true if the two keys are equal, which means that your program sent both.
+   * `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce. The call can fail because
+   * this node has recently accepted the identical extrinsic. If that earlier call had your `senderKey`, the error's
+   * `data.isRepeat` is true: your own program sent it. If it had another `senderKey`, `data.isRepeat` is false.
    */
   "author_submitExtrinsic": { params: [extrinsic: string, senderKey?: string | null] | { extrinsic: string; senderKey?: string | null }; result: string };
   /**
@@ -346,9 +346,10 @@ export interface MethodTypes {
   "tasks_unsubscribeTimeline": { params: [subscription: string] | { subscription: string }; result: boolean };
   /**
    * List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
-   * An entry with the role `storage` is a fee that the account paid, and counts as a fee in all totals. Its `feeFor`
-   * is `storage` for holders' pay, `bets` for bets on witnesses, or `duties` for the transaction fees of calls that
-   * the chain requires of a worker. Those transaction fees are paid in advance, when the job ends, or out of a bond.
+   * The list also has fees that the account paid. Each has the `role` `storage`, whatever it paid for, and counts as a
+   * fee in all totals. Its `feeFor` gives the purpose: `storage` (holders' pay), `bets` (on witnesses) or `duties`.
+   * Duties are calls that the chain requires of a worker. Their transaction fees are charged separately: either in
+   * advance, or when the job ends, or out of a bond.
    */
   "workers_earnings": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfEarning };
   /** Return an account's record in each worker role, and its unbonding funds. */
@@ -1006,7 +1007,8 @@ export interface AccountDetail { account: string; publicKey: string; exists: boo
 export interface Action { hash: string; pallet: string; call: string; ok: boolean; fee: string; task: string | null }
 
 /**
- * A settled task whose final state another task continues from. `firstStep` is the first step of its schedule.
+ * A settled task whose final state another task continues from. `firstStep` is the position in the schedule at which
+ * it began.
  * - `mode`: exact, tolerant; later releases may add values
  */
 export interface Ancestor { task: string; mode: string; firstStep: number; steps: number; finalRoot: string }
@@ -1024,7 +1026,10 @@ export interface Assurance { level: string; detection: string; loss: string; det
 /**
  * A verifier's audit: the segments that it drew, and those that it found wrong. `accepted` is the block in which the
  * verifier accepted, and `deadline` is a clock height. The `witness` is `proven` once it can no longer be refuted. If
- * the witness is a forced error, finding it pays `jackpot`.
+ * the witness is a forced error, finding it pays `jackpot`. The `status` of an audit that passes goes through these
+ * values: - `drawn`, `accepted`: the verifier is drawn, and then accepts. - `opened`: its segments are fixed, and it
+ * replays them. - `sealed`: it has passed them, and has posted the hashes of a true and a false witness. - `called`: a
+ * beacon has selected the witness that it must reveal. - `passed`: it has revealed that witness.
  * - `status`: drawn, accepted, opened, passed, failed, disputing, accusing, sealed, called, confirmed, replaced,
  *   voided; later releases may add values
  */
@@ -1075,8 +1080,8 @@ export interface Brought { task: string; root: string; tensors: number | null; b
 
 /**
  * A body item, decoded. `arguments` are an object as the metadata describes it, or bytes that do not decode. An
- * inherent has no signer, nonce, tip or era. If the signer is a proxy, the call is the one that it carries, and
- * `proxyFor` is the account that makes it.
+ * inherent has no signer, nonce, tip or era. If a proxy key signed for another account, `proxyFor` is that account.
+ * `pallet`, `call` and `arguments` then describe the call that the proxy makes for it.
  */
 export interface Call { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; proxyFor: string | null }
 
@@ -1101,7 +1106,7 @@ export interface ChunkChallenge { holder: string; challenger: string; blob: numb
 /** The disputed claim: `steps` steps of `program` lead from state `start` to state `end`. */
 export interface Claim { start: string; end: string; firstStep: number; steps: number; program: string }
 
-/** The time that each party has left, in finalized blocks. */
+/** The time that each party has left for its moves, as a number of blocks on the chain's clock. */
 export interface Clocks { defender: string; challenger: string }
 
 /** A parameter of this network, as its genesis set it: the group and the name, and the value as JSON. */
@@ -1139,8 +1144,10 @@ export interface Digest { logs: Array<{ [name: string]: unknown }> }
 export interface DisputeCounts { total: number; open: number; challenger_won: number; defender_won: number }
 
 /**
- * A dispute with its moves, bisection levels, leaf and payments. The transaction fees of both sides' moves go from the
- * dispute's bond to the treasury. They are in `feesFromBond`, and not among the `payments`.
+ * A dispute with its moves and payments. The parties bisect several Merkle trees in turn, the `levels`: from a segment
+ * to one step, one tensor, and a few scalar operations. `leaf` is where they ended. The words with `pack` concern a
+ * step's last action, which packs its results into the next state. The transaction fees of both sides' moves go from
+ * the dispute's bond to the treasury. They are in `feesFromBond`, and not among the `payments`.
  * - `status`: open, challenger_won, defender_won; later releases may add values
  */
 export interface DisputeDetail { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; claim: Claim; moves: Array<Move>; levels: Array<Level>; leaf: Leaf | null; verdict: Verdict | null; payments: Array<Sum>; slashes: Array<Sum>; feesFromBond: string }
@@ -1254,7 +1261,8 @@ export interface Field { name: string; type: string }
 export interface FinalityProof { number: string; block: string; justification: string }
 
 /**
- * The Merkle node that the bisection has reached. It covers leaves `first` to `last` of `width`.
+ * The Merkle node that the bisection has reached. The tree has `width` leaves, and this node covers those from `first`
+ * to `last`.
  * - `level`: segment, step, tensor, state, trace; later releases may add values
  */
 export interface Gameplace { level: string; width: number; height: number; index: number; node: string; first: number; last: number }
@@ -1274,10 +1282,15 @@ export interface Health { peers: number; isSyncing: boolean; shouldHavePeers: bo
 export interface HistoryItem { block: string; blockHash: string; time: number | null; index: number; signed: boolean; extrinsic: Action | null; events: Array<Event> }
 
 /**
- * Held funds, with the reason and the task, placement, dispute or role that it refers to. `reason` is `stake` or
- * `rewards` (of a validator), `bond`, `task`, `tab`, `prepaid`, `commit`, `dispute`, `demand`, `witness`, `place`,
- * `chunk`, `default`, `group`, `join`, `proxy`, `governance`, `proposal` or `payment`. Funds whose reason the node
- * cannot find, for example because it has no index, are listed as `other`.
+ * Held funds, with the reason and the task, placement, dispute or role that it refers to. `reason` is one of: -
+ * `stake`, `rewards`: a validator's stake; the validators' unpaid rewards, in the treasury's account. - `bond`: a
+ * worker's or holder's bond. - `task`: a task's escrow. - `tab`, `prepaid`: transaction fees that are paid at the end
+ * of a job, or in advance. - `commit`, `dispute`, `demand`, `witness`, `chunk`: the deposit for a challenger's
+ * commitment, a dispute, a demand, a bet, or a chunk challenge. - `place`: the pay for a placement's holders. -
+ * `default`: the part of a slash that pays for storing lost blobs again. - `group`, `join`: the deposit for a named
+ * allowlist, or for a request to join one. - `proxy`, `proposal`, `payment`: the deposit for a proxy, a public
+ * proposal, or a request to the treasury. - `governance`: the locked tokens of a voter or a council candidate. -
+ * `other`: the node cannot find the reason, for example because it has no index.
  */
 export interface Hold { reason: string; amount: string; task: string | null; placement: string | null; dispute: number | null; role: string | null }
 
@@ -1290,7 +1303,10 @@ export interface Holder { account: string; bond: string; locked: string; seats: 
 /** A holder's signed statement that it stores the blobs of a placement. */
 export interface HolderReceipt { signed: Moment; placement: Placement }
 
-/** The status of a watched extrinsic, as one key whose value is the hash of the block or of the replacing extrinsic. */
+/**
+ * The status of a watched extrinsic. Exactly one field is set. `usurped` is the hash of the extrinsic that replaced
+ * it, and each other field is the hash of a block.
+ */
 export interface InBlock { inBlock?: string; retracted?: string; finalized?: string; usurped?: string }
 
 /**
@@ -1317,8 +1333,9 @@ export interface Instruction { operation: number; opcode: string; destination: n
 export interface JackpotTerms { pot: string; rarity: number; multiple: number; fee: string; bond: string }
 
 /**
- * The group of scalar operations at which a dispute ended, both claims, and the chain's result. `register` is the
- * first register whose values differ.
+ * The end of a dispute's bisection. That is usually a *group* of at most 64 scalar operations, which the chain
+ * executes. `claimed` is the defender's result, and `computed` the chain's. The operations keep their intermediate
+ * values in 32 *registers*. `register` is the first one in which the two results differ.
  */
 export interface Leaf { kind: "group" | "operand" | "pack" | "silence"; step: number; value: number; operator: string | null; dtype: string | null; shape: Array<number> | null; element: number; group: number | null; groups: number | null; instructions: Array<Instruction>; operands: Array<Operand>; registers: Registers; register: number | null; claimed: string | null; computed: string | null; claimedDecimal: string | null; computedDecimal: string | null }
 
@@ -1329,7 +1346,15 @@ export interface Leaf { kind: "group" | "operand" | "pack" | "silence"; step: nu
 export interface Leaving { role: string; amount: string; free: number | null }
 
 /**
- * The number and stake of the verifiers that were excluded from a draw for one `reason`.
+ * The number and stake of the verifiers that were excluded from a draw for one `reason`. Each verifier counts under
+ * the first reason that applies to it: - `submitter`, `role`: it submitted the task, or has had another role in it,
+ * such as solver. - `replaced`: it was already drawn for this proof, and lost that audit. - `allowlist`: the task is
+ * private, and does not list it. - `price`, `paused`: its ask is above the task's price limit, or is paused. -
+ * `version`: it has not declared the runtime version that the task needs. - `footprint`, `window`, `speed`: the task
+ * needs more memory or disk, a longer challenge window, or a higher speed than it offers. - `private`: it takes no
+ * private tasks. - `bond`, `stake_limit`: the job would lock more than its bond, or more than its limit for one job. -
+ * `changed`: it changed its offer too late for this draw. - `busy`: it has too many jobs, or too little of its bond is
+ * free.
  * - `reason`: submitter, role, replaced, allowlist, price, paused, version, footprint, window, speed, private, bond,
  *   stake_limit, changed, busy; later releases may add values
  */
@@ -1388,7 +1413,7 @@ export interface NamedTensor { dtype: string; shape: Array<number>; name: string
 
 export interface NamedValue { name: string; value: number }
 
-/** A node of the graph; `gas` counts scalar operations. */
+/** A node of the graph. Despite its name, `gas` counts single scalar operations here, not thousands. */
 export interface Node { node: number; op: string; attributes: Array<string>; inputs: Array<number>; outputs: Array<Value>; gas: string }
 
 /**
@@ -1520,7 +1545,7 @@ export interface PageOfTimelineEntry { items: Array<TimelineEntry>; next: string
  */
 export interface PageOfWorker { items: Array<Worker>; next: string | null; indexedFrom: string | null }
 
-/** A runtime module. All `constants` are listed under `system`. */
+/** A runtime module. The pallet `system` lists the `constants` of all pallets; the others list none. */
 export interface Pallet { name: string; storage: Array<Storage>; calls: Array<Record>; inherents: Array<Record>; events: Array<Record>; errors: Array<ErrorDocs>; constants: Array<Constant> }
 
 /** An instalment of a payment, due `after` this many blocks from its approval. */
@@ -1590,8 +1615,9 @@ export interface ProgramFigures { nodes: number; inputs: number; values: number;
 export interface ProgramTotals { inputs: number; nodes: number; state: number; metrics: number; gas: string }
 
 /**
- * A proof-of-learning with its audits. `windowEnd` is the clock height at which the challenge window closes; during
- * the `hearing` (reveal phase), it is the block in which the hearing began.
+ * A proof-of-learning with its audits. Challengers reveal their challenges in the phase `hearing`, and whistleblowers
+ * reveal their bets in the phase `revealing`. `windowEnd` is the clock height at which the phase `window` or
+ * `revealing` ends. During a hearing, it is instead the number of the block in which the hearing began.
  * - `phase`: searching, auditing, window, hearing, revealing, void, done; later releases may add values
  */
 export interface Proof { attempt: number; solver: string; registered: Moment; manifest: string; finalRoot: string; phase: string; windowEnd: string; audits: Array<Audit>; segments: Array<Segment> }
@@ -1691,8 +1717,8 @@ export interface RuntimeVersion { specName: string; implName: string; specVersio
  * first. A metric that is not finite is null. - `computing`: the node is computing the metrics; ask again. -
  * `unsettled`: the task has not settled. - `private`: the task's results are encrypted. - `unavailable`: the node
  * cannot read or fetch the results, for example because their file was deleted. - `too_large`: the results are in a
- * file above 256 MiB. - `invalid`: the task is not exact, or the solver's file is not the settled state with a result
- * for every row.
+ * file above 256 MiB. - `invalid`: the task is not exact, or the solver's file differs from the settled state or lacks
+ * a row's result.
  */
 export interface Score { status: "scored" | "computing" | "unsettled" | "private" | "unavailable" | "too_large" | "invalid"; scorer: string | null; metrics: { [name: string]: number | null } | null }
 
@@ -1701,10 +1727,10 @@ export interface Seat { holder: string; signed: boolean }
 
 /**
  * A segment between two checkpoints, and the verifiers that passed or failed it. Segment 0 is the initialisation, if
- * the task has one. `firstStep` is a step of the task's schedule. In a tolerant task, `magnitude` is the size of the
- * segment's update, as the solver claims it. If every verifier must audit the segment, `required` gives the reason: -
- * `largest`: it has one of the largest updates. - `standstill`: it precedes a segment whose update is zero. -
- * `refuted`: a report on it was refuted.
+ * the task has one. `firstStep` is a position in the task's schedule. In a tolerant task, `magnitude` is the size of
+ * the segment's update, as the solver claims it. If every verifier must audit the segment, `required` gives the
+ * reason: - `largest`: it has one of the largest updates. - `standstill`: it precedes a segment whose update is zero.
+ * - `refuted`: a report on it was refuted.
  */
 export interface Segment { segment: number; firstStep: number; steps: number; start: string | null; end: string; magnitude: number | string | null; required: string | null; passedBy: Array<string>; failedBy: Array<string> }
 
@@ -1811,7 +1837,17 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
 
 /**
  * A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its model.
- * These three lists need the index. `silences` is the result of `tasks_silences`.
+ * These three lists need the index. The first fields are those of `TaskSummary`. - `lineage` lists up to 32 tasks that
+ * this one continues, nearest first. For earlier ones, request the last. - `brought` is the uploaded weights, if any,
+ * from which the last task in `lineage` started. If `lineage` is empty, it refers to this task. - `assurance` assumes
+ * honest verifiers, and a solver that can be slashed. - `pool` is who could have been drawn to audit the latest proof.
+ * It is null before a draw, or if the runtime did not record it. - `shortage` is set while the proof waits for a pool
+ * that meets the `requirements`. - `rules` is the runtime version that the task's workers must support. - `readers` is
+ * set if the task is private. Its workers are drawn from that allowlist. - `losses` is the blob with the loss of every
+ * step, once the solver has attached it. Each loss is a little-endian f32, and an unknown one has all bits set. -
+ * `silences` is the result of `tasks_silences`. 300,000 blocks of the clock after settlement, the chain prunes the
+ * `program`, `profile`, `requirements` and `proof`, which become null. A node with an index still returns the
+ * `payments`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
@@ -1899,7 +1935,7 @@ export interface Type { name: "AccountId" | "Bool" | "Bytes" | "Either" | "Hash"
 export interface TypedField { name: string; type: Type }
 
 /**
- * Unbonding funds, and the height at which they can be withdrawn.
+ * Unbonding funds, which can be withdrawn from clock height `release` on.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Unbonding { role: string; amount: string; release: string }
