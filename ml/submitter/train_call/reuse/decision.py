@@ -19,14 +19,15 @@ class Rule(Enum):
     NAMED = "reuse", "repeats a training under its `name`, from other initial weights"
     RESTARTED = (
         "reuse",
-        "may be a restart and differs only in random layers, or may restart a training whose result was never loaded",
+        "may be a restart, and either only random layers differ or the earlier result was never loaded",
     )
     OTHER_WEIGHTS = "ask", "may be a restart, but other weights differ too and the result was loaded before"
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
     OTHER_COMPILER = "replay", "may repeat a training that another release of Solvent or PyTorch compiled"
     UNDECIDED = (
         "ask",
-        "may repeat such a training, but the **replay** (see below) could not tell, and you have not confirmed it",
+        "may repeat such a training, but the **replay** could not tell whether the old and the new program train "
+        "alike, and you have not confirmed that they do",
     )
     NAME_TAKEN = "ask", "has the `name` of another training"
     UNPAID = (
