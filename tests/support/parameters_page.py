@@ -51,8 +51,10 @@ and gives a *verdict*: pass or fail.
 - A *witness* is a hash by which a verifier shows that it has replayed. In a few audits, the verifier must post a \
 false witness: a *forced error*.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false.
-  Finding a forced error wins a *jackpot* from an account called the *pot*. \
-The *replay's price* is the verifier's fee for those segments that whistleblowers can recheck.
+  Finding a forced error wins a *jackpot* from an account called the *pot*.
+- The *replay's price* is the verifier's fee for the segments that its witness covers. \
+A witness covers the audited segments of two or more training steps, \
+but only a sample of them in a [full audit](../guides/assurance.md).
 - A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
 Its *noise profile* measures its rounding noise before training.
 - A *placement* is a set of a task's files that paid *holders* store. \
