@@ -123,10 +123,10 @@ EXPOSE = Defence(
 )
 OPEN_BET = Defence(
     who="whistleblower",
-    deed="open its bet on a witness, once the verifier has",
+    deed="open its bet on a witness, after the verifier opens its forcing secret",
     blocks=lambda network: network.market.reveal_blocks,
     besides="",
-    stake="what the audit pays",
+    stake="an amount equal to the audit's fee",
 )
 DEFENCES = (
     Defence(
@@ -150,14 +150,14 @@ DEFENCES = (
         deed="move in a dispute that it began",
         blocks=lambda network: network.disputes.clock_blocks,
         besides="the replays",
-        stake="its bond; a verifier that failed the segment, also its stake",
+        stake="its dispute bond, and also its stake if it is the verifier that failed the segment",
     ),
     Defence(
         who="challenger",
         deed="reveal its commitment",
         blocks=lambda network: network.disputes.reveal_blocks,
         besides="",
-        stake="its bond",
+        stake="its dispute bond",
     ),
     OPEN_BET,
     Defence(

@@ -32,17 +32,6 @@ from tests.support.chain import account
 
 DOCUMENT = Path(__file__).resolve().parents[3] / "docs" / "design" / "incentives.md"
 ALONE = replace(SPEC, verifiers=1, price_limit=20_000_000)
-PLAINER_WORDS = {
-    "its bond": "its dispute bond",
-    "its bond; a verifier that failed the segment, also its stake": (
-        "its dispute bond, and also its stake if it is the verifier that failed the segment"
-    ),
-    "open its bet on a witness, once the verifier has": (
-        "open its bet on a witness, after the verifier opens its forcing secret"
-    ),
-    "what the audit pays": "an amount equal to the audit's fee",
-}
-"""The manual's wording for some of the runtime's descriptions."""
 
 
 def name_parameters(group: str) -> SimpleNamespace:
@@ -59,8 +48,7 @@ def table() -> Iterator[str]:
         parameter = str(one.blocks(names))
         time = " and ".join(filter(None, (parameter, one.besides)))
         lost = one.parts(names.market) if isinstance(one, tasks.Duty) else one.stake
-        cells = (one.who, one.deed, time, "its fee" if lost == PARTS else str(lost))
-        yield f"| {' | '.join(PLAINER_WORDS.get(cell, cell) for cell in cells)} |"
+        yield f"| {one.who} | {one.deed} | {time} | {'its fee' if lost == PARTS else lost} |"
 
 
 def test_the_table_in_the_manual_matches_the_runtime() -> None:
