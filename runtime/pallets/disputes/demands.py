@@ -392,8 +392,8 @@ def _require_unchanged(state: State, key: DemandKey, roots: Sequence[bytes]) -> 
 def _hold_committee_pay(ctx: Context, task: Task, key: DemandKey, demand: Demand, pay: int) -> bytes | None:
     """Hold the committee's pay, and return its payer; None if validators hold the state unpaid.
 
-    The solver pays only what its price covers: once for each state, and for no more states than the requested verifiers
-    draw.
+    The solver pays only what its price covers: once for each state, and in total at most the amount that the task
+    reserved for demands (`Reserves.demands`).
     """
     if not demand.by_verifier:  # nobody earns from a free demand
         return demand.demander if _is_bonded(ctx.state, demand) else None
