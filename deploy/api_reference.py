@@ -31,6 +31,8 @@ PUBLIC = "^[^_]"
 LINE_LENGTH = 100
 FIELD = re.compile(r"^:(param|raises|returns?|ivar) ?([^:]*): ", re.MULTILINE)
 """The start of a Sphinx field in a docstring."""
+IVAR = re.compile(r"^:ivar (\w+): (.*(?:\n +.*)*)\n?", re.MULTILINE)
+"""A whole ``:ivar`` field: the attribute's name, and its meaning with any continuation lines."""
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
@@ -168,7 +170,7 @@ def render_default(value: ast.expr | None) -> str:
     return f" = {ast.unparse(value)}" if value else ""
 
 
-def render_attribute(name: str, statement: ast.stmt, docstring: str, has_default: bool = True) -> str:
+def render_attribute(name: str, statement: ast.stmt | None, docstring: str, has_default: bool = True) -> str:
     """Return the list item of a field, a property or an attribute that ``__init__`` sets."""
     declaration = name
     if isinstance(statement, Function) and statement.returns:
@@ -186,32 +188,40 @@ def render_code(code: str) -> str:
 
 
 def render_class(definition: ast.ClassDef, docstring: str, entry: Entry) -> Iterator[str]:
-    """Yield the paragraphs of a class: its bases and constructor, its docstring, its attributes and its methods."""
+    """Yield the paragraphs of a class: its bases and constructor, its docstring, its attributes and its methods.
+
+    An attribute that the docstring describes with ``:ivar`` is always shown, and only in the list of attributes.
+    """
+    described = dict(IVAR.findall(docstring))
     members = list_definitions(definition.body)
     bases = ", ".join(map(ast.unparse, definition.bases))
     declaration = f"class {definition.name}({bases})" if bases else f"class {definition.name}"
-    attributes, methods = [], []
+    attributes: dict[str, str] = {}
+    methods = []
     constructor, constructor_docstring = members.get("__init__", (None, ""))
     if isinstance(constructor, Function):
         call = render_signature(definition.name, constructor, is_method=True)
         declaration = f"{declaration}\n{call}" if bases else call
         for target, (statement, meaning) in list_definitions(constructor.body).items():
             name = target.removeprefix("self.")
-            if name != target and name.isidentifier() and name not in members and entry.shows(name):
-                attributes.append(render_attribute(name, statement, meaning, has_default=False))
+            is_shown = entry.shows(name) or name in described
+            if name != target and name.isidentifier() and name not in members and is_shown:
+                attributes[name] = render_attribute(name, statement, described.get(name, meaning), has_default=False)
     for name, (statement, meaning) in members.items():
-        if not entry.shows(name):
+        if not entry.shows(name) and name not in described:
             continue
         if isinstance(statement, Function) and not {"property", "cached_property"} & {*list_decorators(statement)}:
             title = f"{definition.name}.{name}"
             signature = render_signature(title, statement, is_method=True)
             methods += [f"#### {title}", render_code(signature), render_docstring(meaning)]
         else:
-            attributes.append(render_attribute(name, statement, meaning))
+            attributes[name] = render_attribute(name, statement, described.get(name, meaning))
+    for name, meaning in described.items():
+        attributes.setdefault(name, render_attribute(name, None, meaning))
     yield render_code(declaration)
-    yield render_docstring(docstring)
+    yield render_docstring(IVAR.sub("", docstring))
     yield render_docstring(constructor_docstring)
-    yield "\n".join(attributes)
+    yield "\n".join(attributes.values())
     yield from methods
 
 

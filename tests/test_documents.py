@@ -135,6 +135,13 @@ def test_the_python_reference_is_current() -> None:
     assert "\n    budget: float | str | None = None,\n" in page
 
 
+def test_the_python_reference_lists_each_field_once_with_its_type_and_meaning() -> None:
+    outcome = "\n".join(api_reference.render_entry(api_reference.Entry("solvent.outcomes.Outcome")))
+    assert re.findall(r"^- `ok\b.*", outcome, flags=re.MULTILINE) == ["- `ok: bool`: Whether the call succeeded."]
+    error = "\n".join(api_reference.render_entry(api_reference.Entry("solvent.errors.RpcFailed")))
+    assert error.count("- `code`: The error code.") == 1, "an attribute without a declaration keeps its meaning"
+
+
 def test_the_guides_import_from_solvent_itself() -> None:
     pages = [ROOT / "README.md", *ROOT.glob("docs/guides/*.md"), *ROOT.glob("docs/tutorials/*.md")]
     text = "".join(page.read_text(encoding="utf-8") for page in pages)
