@@ -9,7 +9,7 @@ from typing import Any, get_args, get_origin, is_typeddict
 from solvent.rpc.param_types import ParamType
 from solvent.rpc.schemas import Components, describe_type, fields_of, is_required
 from solvent.rpc.table import Method, MethodTable
-from solvent.rpc.views.record_docs import field_docs, member_docs
+from solvent.rpc.views.record_docs import list_fields, member_docs
 from solvent.rpc.views.timeline import list_kinds
 from solvent.runtime.pallets.tasks import OVER, TaskStatus
 
@@ -248,50 +248,6 @@ A *Merkle-sum root* is a Merkle root together with the sum of a number in each l
 
 A `dtype` is `f32`, `i32`, `u32` or `u8`. An `op`, `operator` or `opcode` is a name from `runtime/vm/`."""
 
-REWORDED = {
-    "TaskStatus.EXPIRED": "No worker was drawn in time, or too many of the drawn workers did not take the job.",
-    "PlacementOpened": "Blobs with a total of ``size`` bytes wait for a committee. ``pot`` is held to pay the holders.",
-    "PlacementFailed": "Too few holders signed, even in a second committee. Or validators were asked to store a "
-    "demanded state, and did not get it.",
-    "ChunkPosted": "The holder posted the chunk, and received ``bond``, which is half of the challenger's deposit.",
-    "BondUnlocked": "A job is over for this worker, and the rest of its lock is free again.",
-    "Submitted": "A task was submitted. Its fees are calculated at its price limit, and held in escrow.",
-    "Pooled": "The task waits for a solver until ``deadline``, for the given ``reason``. ``attempt`` counts its "
-    "attempts so far.",
-    "Assigned": "A solver was drawn from among ``candidates``. It is paid ``price`` per gas, and stakes ``lock``.",
-    "Paid": "The task paid ``amount`` to ``account``. [Payment](#payment) explains ``role``.",
-    "WitnessCalled": "A verifier that passed its segments must now reveal its witness: the true one, or the false one "
-    "if its error is forced.",
-    "ClaimRefuted": "The solver lost a dispute, an accusation or a demand. Its proof is voided once the open disputes "
-    "and audits have ended.",
-    "StartTraced": "The submitter proved that tensors of the task's start state come from another task's claimed "
-    "result, as when models are merged.",
-    "StateRejected": "A reader of a private task proved that the solver delivered a wrong encrypted state. The solver "
-    "has lost to that reader.",
-    "Assurance.deterred": "A solver that could gain up to this amount by tampering loses money on average, if no "
-    "verifier colludes. It is 0 in tolerant mode.",
-    "Estimate.program_gas": "The training program's Merkle-sum root, as ``hash`` and ``gas``. Here ``gas`` is the "
-    "number of scalar operations of one step.",
-    "Estimate.init_gas": "The same for the init program, which builds the first state. Its ``gas`` is 0 if there is "
-    "no such program.",
-    "Estimate.escrow": "The amount that is held from the submitter's balance. It covers all fees, and the workers' pay "
-    "if the task asks for a longer challenge window.",
-    "Estimate.verifier_lock": "A verifier's full stake. If no verifier is found for a long time, the chain also draws "
-    "those that can lock only less.",
-    "Requirements.pool_stake": "The least stake that the task's pool must have. While the pool has less, the chain "
-    "waits before it draws a solver or verifiers.",
-    "Requirements.slashable": "Whether the solver must have declared runtime version 4 or later. Older solvers are not "
-    "slashed for every checkpoint that they withhold.",
-    "TaskSpec.start": "The root of the start state. With a ``base``, that is the base's final state. Otherwise it is "
-    "the tensors that the submitter uploads, if any.",
-    "TaskSpec.tau_max": "The tolerance: how far a segment may end from its exact replay, in parts per billion of how "
-    "far the segment moved the state. It is 0 in exact mode.",
-    "TaskSpec.audits": "How many segments are drawn for each verifier, besides the initialisation. In a full audit, a "
-    "verifier may replay more, and is itself checked on this many.",
-}
-"""A runtime record, field or status -> its description on the page. The runtime's own docstrings are written for
-readers of its code."""
-
 
 def render_markdown(table: MethodTable) -> str:
     """Render a method table as the Markdown page ``docs/reference/rpc.md``."""
@@ -317,7 +273,7 @@ def render_markdown(table: MethodTable) -> str:
 
 
 def _task_statuses() -> list[str]:
-    meanings = _reword(TaskStatus, member_docs(TaskStatus))
+    meanings = member_docs(TaskStatus)
     lines = ["## Task statuses", "", "A final status never changes. Only a `settled` task has a result.", ""]
     lines += ["| status | final | meaning |", "|---|---|---|"]
     for status in TaskStatus:
@@ -332,13 +288,8 @@ def _timeline_kinds() -> list[str]:
     lines = ["## Timeline kinds", "", about, "", "| kind | event | meaning |", "|---|---|---|"]
     for word, pallet, event in list_kinds():
         summary = inspect.cleandoc(event.__doc__ or "").split("\n\n")[0].replace("\n", " ")
-        lines.append(f"| `{word}` | `{pallet}.{event.__name__}` | {REWORDED.get(event.__name__, summary)} |")
+        lines.append(f"| `{word}` | `{pallet}.{event.__name__}` | {summary} |")
     return lines
-
-
-def _reword(kind: type, docs: dict[str, str]) -> dict[str, str]:
-    """Return the page's descriptions of a record's fields or an enum's members, given their docstrings."""
-    return {name: REWORDED.get(f"{kind.__name__}.{name}", text) for name, text in docs.items()}
 
 
 def _describe_parameter(kind: ParamType) -> str:
@@ -351,8 +302,7 @@ def _shape(name: str, kind: Any) -> list[str]:
     about = inspect.cleandoc(cls.__doc__ or "")
     lines = [f"### {name}", "", *([about, ""] if about else [])]
     if not is_typeddict(cls):
-        docs = _reword(cls, field_docs(cls))
-        return [*lines, *(f"- `{field}`: {docs.get(field, '')}" for field in cls.__struct_fields__)]
+        return [*lines, *list_fields(cls)]
     fields = [
         f"`{field}`{'' if is_required(kind, field, field_type) else '?'}: {describe_type(field_type)}"
         for field, field_type in fields_of(kind).items()

@@ -47,7 +47,7 @@ class InvalidExtrinsic(SolventError):
 
 
 class DispatchError(SolventError):
-    """A call failed: its writes are reverted, and its fee is kept. ``pallet`` and ``code`` identify the error.
+    """A call failed: its writes are reverted, but its fee is charged. ``pallet`` and ``code`` identify the error.
 
     A pallet declares its errors as subclasses, with ``pallet`` and ``code`` as class attributes.
     """

@@ -11,7 +11,7 @@ import pytest
 from solvent.cli.client.rpc import generated_files
 from solvent.node.config import VERSION
 from solvent.rpc.methods.registry import TABLE
-from solvent.rpc.openrpc import GROUPS, REWORDED, build_document, group_of
+from solvent.rpc.openrpc import GROUPS, build_document, group_of
 from solvent.rpc.views.pages import DEFAULT_LIMIT, MAX_LIMIT
 from solvent.rpc.views.timeline import OTHER_WORDS
 from solvent.runtime.dispute.moves import Move
@@ -47,11 +47,6 @@ def test_the_reference_has_the_page_size_the_final_statuses_and_the_kinds_of_a_t
     assert re.findall(r"^\| `(\w+)` \| yes \| \w", page, re.MULTILINE) == ["settled", "failed", "cancelled", "expired"]
     for event, word in OTHER_WORDS.items():
         assert f"| `{word}` | `{event}` |" in page
-
-
-def test_each_reworded_description_is_in_the_reference() -> None:
-    page = generated_files()["docs/reference/rpc.md"]
-    assert [name for name, text in REWORDED.items() if text not in page] == []
 
 
 def test_the_reference_has_every_kind_of_move_and_of_input() -> None:

@@ -1018,7 +1018,8 @@ export interface Ancestor { task: string; mode: string; firstStep: number; steps
  * - `level`: `sampled` or `full`: whether some segments are audited, or all.
  * - `detection`: The chance, in parts per billion, that honest verifiers catch a single false segment.
  * - `loss`: The stake that a caught solver loses, besides its fee.
- * - `deterred`: Tampering that is worth up to this loses on average if no verifier colludes; 0 in tolerant mode.
+ * - `deterred`: A solver that could gain up to this amount by tampering loses money on average, if no verifier
+ *   colludes. It is 0 in tolerant mode.
  * - `text`: The assurance in a few sentences, with what it assumes and, if known, the pool of verifiers.
  */
 export interface Assurance { level: string; detection: string; loss: string; deterred: string; text: string }
@@ -1206,9 +1207,10 @@ export interface ErrorDocs { name: string; docs: string }
 /**
  * A task's fees, stakes and deadlines at its price limit. Amounts are in units, and gas in thousands of scalar
  * operations.
- * - `program_gas`: The Merkle-sum root over the training program's nodes. Its sum is the scalar operations of one
- *   step.
- * - `init_gas`: The Merkle-sum root over the init program's nodes. Its sum is 0 if there is no init program.
+ * - `program_gas`: The Merkle-sum root over the training program's nodes, as `hash` and `gas`. Here `gas` is the
+ *   number of scalar operations of one step.
+ * - `init_gas`: The Merkle-sum root over the nodes of the init program, which builds the first checkpoint. Its `gas`
+ *   is 0 if there is no such program.
  * - `noise_operations`: The scalar operations of the perturbed replays of one audited step; 0 in exact mode.
  * - `distance_operations`: The scalar operations of comparing a segment's end states; 0 in exact mode.
  * - `gas`: The solver's gas: the initialisation and all training steps.
@@ -1220,9 +1222,11 @@ export interface ErrorDocs { name: string; docs: string }
  * - `treasury_fee`: The treasury's share, on top of all workers' fees.
  * - `jackpot_fee`: The most that the escrow pays into the jackpot pool, which rewards whistleblowers.
  * - `listing_fee`: What the treasury keeps if the task is cancelled, expires, or fails by a solver's missed deadline.
- * - `escrow`: What is held of the submitter: all fees, and the pay for a longer challenge window.
+ * - `escrow`: The amount that is held from the submitter's balance. It covers all fees and, if the task asks for a
+ *   longer challenge window, the workers' pay for that time.
  * - `solver_lock`: The solver's stake.
- * - `verifier_lock`: A verifier's full stake. A late search may draw one that locks less.
+ * - `verifier_lock`: A verifier's full stake. If the search for verifiers takes long, the chain also draws those that
+ *   cannot lock this much.
  * - `training_blocks`: The least time that a solver gets to train and to upload its checkpoints, whatever the spec
  *   says.
  * - `verdict_blocks`: A verifier's time to fetch its states, replay its segments and give its verdict.
@@ -1681,10 +1685,10 @@ export interface Report { verifier: string; segment: number; passed: boolean; te
 
 /**
  * What a submitter requires of a task's workers, so that its estimate holds (`tasks.options`).
- * - `pool_stake`: The least stake of the verifiers that could be drawn for an audit. Below it no solver is drawn, and
- *   a proof waits (`proofs.pools`).
- * - `slashable`: Whether the solver must have declared a runtime version under which withholding any state costs its
- *   stake.
+ * - `pool_stake`: The least stake that the task's pool, the verifiers that could be drawn for it, must have. While the
+ *   pool has less, no solver is drawn, and a proof waits for its verifiers for a limited time (`proofs.pools`).
+ * - `slashable`: Whether the submitter requires a solver that has declared runtime version 4 or later. Older solvers
+ *   are not slashed for every checkpoint that they withhold.
  */
 export interface Requirements { pool_stake: string; slashable: boolean }
 
@@ -1860,8 +1864,8 @@ export interface TaskDetail { task: string; name: string | null; kind: "training
  * - `init_program`: The root of the program that turns `start` into the first checkpoint; empty if `start` is that
  *   checkpoint.
  * - `base`: The id of the settled task that this one continues; empty for none.
- * - `start`: The root of the start state: the base's final state, or else what the submitter uploads, possibly
- *   nothing.
+ * - `start`: The root of the start state. With a `base`, that state is the base's final state. Otherwise it consists
+ *   of the tensors that the submitter uploads, if any.
  * - `first_step`: The first step's position in the schedule, which selects its scalars and its samples; 0 without a
  *   base.
  * - `seed`: The seed of the programs' random numbers.
@@ -1869,20 +1873,22 @@ export interface TaskDetail { task: string; name: string | null; kind: "training
  * - `data_blob`: The blob root of the packed samples.
  * - `scalar_names`: The names of the step scalars: values, such as the learning rate, that a table gives for each
  *   step.
- * - `scalars_root`: The commitment to that table, against which disputes prove a scalar.
+ * - `scalars_root`: The commitment to that table. In a dispute, a scalar's value is proved against it.
  * - `scalars_blob`: The blob root of that table.
  * - `scalar_rows`: The rows of that table; at least `first_step + steps`.
  * - `steps`: The number of training steps.
- * - `checkpoint_interval`: The steps of a segment. The last one may have fewer.
+ * - `checkpoint_interval`: The number of steps in a segment. The last segment may have fewer.
  * - `mode`: `exact` or `tolerant`.
  * - `precision`: The precision of the solver's matmuls (`solvent.runtime.vm.tolerance.PRECISIONS`); empty in exact
  *   mode.
- * - `tau_max`: The largest error of a segment's end, in parts per billion of the size of its update; 0 in exact mode.
- * - `audits`: The segments that are drawn for each verifier, besides the initialisation. In a full audit, the size of
- *   the sample on which a verifier is checked.
+ * - `tau_max`: The tolerance: how far a segment may end from its exact replay, in parts per billion of how far the
+ *   segment moved the state. It is 0 in exact mode.
+ * - `audits`: How many segments are drawn for each verifier, besides the initialisation. In a full audit, a verifier
+ *   replays its whole share of the segments, and is itself checked on a sample of this many.
  * - `verifiers`: The number of verifiers that audit a proof.
  * - `price_limit`: The most that is paid per gas, in units.
- * - `training_blocks`: The time from acceptance to the proof, unless the estimate's `training_blocks` is longer.
+ * - `training_blocks`: The solver's time from accepting the task to registering its proof. If the estimate's
+ *   `training_blocks` is longer, that applies.
  */
 export interface TaskSpec { salt: string; program: string; init_program: string; base: string; start: string; first_step: string; seed: string; data: { root: string; sample_count: string; fields: Array<{ name: string; dtype: string; shape: Array<string> }>; order_seed: string; batch_size: string }; data_blob: string; scalar_names: Array<string>; scalars_root: string; scalars_blob: string; scalar_rows: string; steps: string; checkpoint_interval: string; mode: string; precision: string; tau_max: string; audits: string; verifiers: string; price_limit: string; training_blocks: string }
 

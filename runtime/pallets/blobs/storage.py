@@ -207,7 +207,7 @@ class HolderLeft(Record):
 
 @PALLET.event
 class PlacementOpened(Record):
-    """Blobs of ``size`` bytes together wait for a committee; ``pot`` units are held of the payer."""
+    """Blobs with a total of ``size`` bytes wait for a committee. ``pot`` is held from the payer, to pay the holders."""
 
     placement: Hash
     """The placement's id."""
@@ -247,7 +247,7 @@ class ReceiptSigned(Record):
 
 @PALLET.event
 class Placed(Record):
-    """Enough holders hold the blobs: they are available."""
+    """Enough holders have signed receipts, so the blobs count as available."""
 
     placement: Hash
     """The placement's id."""
@@ -255,7 +255,8 @@ class Placed(Record):
 
 @PALLET.event
 class PlacementFailed(Record):
-    """The placement failed: too few holders signed in two committees, or validators found a state withheld."""
+    """Too few holders signed, even in a second committee. Or validators were asked to store a demanded state, and
+    reported that they did not get it."""
 
     placement: Hash
     """The placement's id."""
@@ -305,7 +306,7 @@ class ChunkChallenged(Record):
 
 @PALLET.event
 class ChunkPosted(Record):
-    """The holder answered, and received so much of the challenger's ``bond``."""
+    """The holder posted the chunk, and received ``bond``, which is half of the challenger's deposit."""
 
     placement: Hash
     """The placement's id."""

@@ -328,7 +328,8 @@ class StateDelivered(Record):
 
 @PALLET.event
 class StateRejected(Record):
-    """A reader of a private task proved that the solver placed a wrong encrypted state. The solver has lost to it."""
+    """A reader of a private task proved that the solver delivered a wrong encrypted state. The solver has lost to that
+    reader."""
 
     task: Hash
     """The task's id."""

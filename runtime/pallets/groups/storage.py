@@ -146,8 +146,8 @@ class Disbanded(Record):
 
 @PALLET.event
 class ReadersChosen(Record):
-    """A private task was submitted, with ``readers`` accounts besides its submitter, all from ``group`` if
-    that is set."""
+    """A private task was submitted. ``readers`` accounts besides its submitter can read it. If ``group`` is set, they
+    are all from that group."""
 
     task: Hash
     """The task's id."""

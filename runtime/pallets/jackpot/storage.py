@@ -113,7 +113,7 @@ class WitnessRevealed(Record):
 
 @PALLET.event
 class WitnessForfeited(Record):
-    """A bet found nothing, or was not revealed in time."""
+    """A whistleblower lost ``bond``, because its bet found no new error, or was not revealed in time."""
 
     task: Hash
     """The task's id."""
@@ -127,7 +127,8 @@ class WitnessForfeited(Record):
 
 @PALLET.event
 class WitnessStood(Record):
-    """A verifier's claimed witness has stood its challenge window."""
+    """The bets on a witness are decided. The witness that the verifier claims to be true was not refuted in its
+    challenge window."""
 
     task: Hash
     """The task's id."""

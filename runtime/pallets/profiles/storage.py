@@ -227,7 +227,7 @@ class ProfileRefuted(Record):
 
 @PALLET.event
 class ProfilerReplaced(Record):
-    """A verifier lost a profiling job. Another one is sought."""
+    """A verifier was removed from a profiling job. Another one is sought."""
 
     task: Hash
     """The task's id."""

@@ -42,7 +42,8 @@ class VerifierDrawn(Record):
 
 @PALLET.event
 class AuditAccepted(Record):
-    """A verifier committed to the secret that will draw its segments with the next beacon."""
+    """A verifier accepted its audit, and committed to a secret. That secret and the next beacon will draw its
+    segments."""
 
     task: Hash
     """The task's id."""
@@ -84,7 +85,8 @@ class VerdictGiven(Record):
 
 @PALLET.event
 class WitnessCalled(Record):
-    """A verifier that passed its segments must now open one of its two witnesses."""
+    """A verifier that passed its segments must now reveal its witness: the true one, or the false one if its error is
+    forced."""
 
     task: Hash
     """The task's id."""
@@ -98,7 +100,7 @@ class WitnessCalled(Record):
 
 @PALLET.event
 class WitnessOpened(Record):
-    """A verifier opened a witness, which completes its pass."""
+    """A verifier revealed its witness. Its audit now counts as passed."""
 
     task: Hash
     """The task's id."""
@@ -110,7 +112,8 @@ class WitnessOpened(Record):
 
 @PALLET.event
 class RevealingBegan(Record):
-    """The challenge window ended with bets on witnesses. Their verifiers must answer, and the bettors then reveal."""
+    """The challenge window ended with bets on witnesses. The verifiers of those witnesses must reveal their forcing
+    secrets, and then the whistleblowers must reveal their bets."""
 
     task: Hash
     """The task's id."""
@@ -120,7 +123,7 @@ class RevealingBegan(Record):
 
 @PALLET.event
 class VerifierReplaced(Record):
-    """A verifier lost its audit. Another one is sought, unless the solver has already lost."""
+    """A verifier was removed from its audit. Another one is sought, unless the solver has already lost."""
 
     task: Hash
     """The task's id."""
@@ -134,7 +137,7 @@ class VerifierReplaced(Record):
 
 @PALLET.event
 class SearchEnded(Record):
-    """The search for verifiers gave up, and the proof continues with too few."""
+    """The search for verifiers gave up. The proof continues with fewer verifiers than the task asked for."""
 
     task: Hash
     """The task's id."""
@@ -182,7 +185,8 @@ class HearingBegan(Record):
 
 @PALLET.event
 class ClaimRefuted(Record):
-    """The solver lost a dispute, an accusation or a demand. Its proof is voided once all disputes and replays end."""
+    """The solver lost a dispute, did not refute an accusation, or failed a demand. Its proof is voided once the open
+    disputes and the running audits have ended."""
 
     task: Hash
     """The task's id."""
@@ -196,7 +200,7 @@ class ClaimRefuted(Record):
 
 @PALLET.event
 class VerifierRefuted(Record):
-    """A verifier was slashed, because it lost a dispute about its report or its pass."""
+    """A verifier was slashed, because it lost a dispute about its report, or about a segment that it had passed."""
 
     task: Hash
     """The task's id."""
@@ -226,7 +230,8 @@ class DisputeClosed(Record):
 
 @PALLET.event
 class ProofVoided(Record):
-    """A proof was voided. Any part of the slash that is not listed here went to the jackpot pool or submitter."""
+    """A proof was voided. Any part of the slash that the fields do not list went to the jackpot pool or the
+    submitter."""
 
     task: Hash
     """The task's id."""

@@ -67,7 +67,8 @@ FOOTINGS: Map[bytes, bool] = PALLET.map("footings", Hash, bool)
 
 @PALLET.event
 class StartTraced(Record):
-    """Tensors of a task's start state were shown to be in the claimed final state of another task."""
+    """The submitter proved that tensors of the task's start state come from another task's claimed final state, as when
+    models are merged."""
 
     task: Hash
     """The task's id."""

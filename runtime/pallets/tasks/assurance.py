@@ -23,7 +23,8 @@ class Assurance(Record):
     loss: U63
     """The stake that a caught solver loses, besides its fee."""
     deterred: U63
-    """Tampering that is worth up to this loses on average if no verifier colludes; 0 in tolerant mode."""
+    """A solver that could gain up to this amount by tampering loses money on average, if no verifier colludes. It is 0
+    in tolerant mode."""
     text: str
     """The assurance in one sentence."""
 

@@ -70,9 +70,11 @@ class Estimate(Record):
     operations."""
 
     program_gas: GasNode
-    """The Merkle-sum root over the training program's nodes. Its sum is the scalar operations of one step."""
+    """The Merkle-sum root over the training program's nodes, as ``hash`` and ``gas``. Here ``gas`` is the number of
+    scalar operations of one step."""
     init_gas: GasNode
-    """The Merkle-sum root over the init program's nodes. Its sum is 0 if there is no init program."""
+    """The Merkle-sum root over the nodes of the init program, which builds the first checkpoint. Its ``gas`` is 0 if
+    there is no such program."""
     noise_operations: U63
     """The scalar operations of the perturbed replays of one audited step; 0 in exact mode."""
     distance_operations: U63
@@ -96,11 +98,13 @@ class Estimate(Record):
     listing_fee: U63
     """What the treasury keeps if the task is cancelled, expires, or fails by a solver's missed deadline."""
     escrow: U63
-    """What is held of the submitter: all fees, and the pay for a longer challenge window."""
+    """The amount that is held from the submitter's balance. It covers all fees and, if the task asks for a longer
+    challenge window, the workers' pay for that time."""
     solver_lock: U63
     """The solver's stake."""
     verifier_lock: U63
-    """A verifier's full stake. A late search may draw one that locks less."""
+    """A verifier's full stake. If the search for verifiers takes long, the chain also draws those that cannot lock this
+    much."""
     training_blocks: U63
     """The least time that a solver gets to train and to upload its checkpoints, whatever the spec says."""
     verdict_blocks: U63

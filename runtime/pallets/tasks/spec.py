@@ -59,7 +59,8 @@ class TaskSpec(Record):
     base: bytes
     """The id of the settled task that this one continues; empty for none."""
     start: Hash
-    """The root of the start state: the base's final state, or else what the submitter uploads, possibly nothing."""
+    """The root of the start state. With a ``base``, that state is the base's final state. Otherwise it consists of the
+    tensors that the submitter uploads, if any."""
     first_step: U63
     """The first step's position in the schedule, which selects its scalars and its samples; 0 without a base."""
     seed: U64
@@ -71,7 +72,7 @@ class TaskSpec(Record):
     scalar_names: tuple[str, ...]
     """The names of the step scalars: values, such as the learning rate, that a table gives for each step."""
     scalars_root: Hash
-    """The commitment to that table, against which disputes prove a scalar."""
+    """The commitment to that table. In a dispute, a scalar's value is proved against it."""
     scalars_blob: Hash
     """The blob root of that table."""
     scalar_rows: U63
@@ -79,22 +80,24 @@ class TaskSpec(Record):
     steps: U63
     """The number of training steps."""
     checkpoint_interval: U63
-    """The steps of a segment. The last one may have fewer."""
+    """The number of steps in a segment. The last segment may have fewer."""
     mode: str
     """``exact`` or ``tolerant``."""
     precision: str
     """The precision of the solver's matmuls (`solvent.runtime.vm.tolerance.PRECISIONS`); empty in exact mode."""
     tau_max: U32
-    """The largest error of a segment's end, in parts per billion of the size of its update; 0 in exact mode."""
+    """The tolerance: how far a segment may end from its exact replay, in parts per billion of how far the segment moved
+    the state. It is 0 in exact mode."""
     audits: U32
-    """The segments that are drawn for each verifier, besides the initialisation. In a full audit, the size of the
-    sample on which a verifier is checked."""
+    """How many segments are drawn for each verifier, besides the initialisation. In a full audit, a verifier replays
+    its whole share of the segments, and is itself checked on a sample of this many."""
     verifiers: U32
     """The number of verifiers that audit a proof."""
     price_limit: U63
     """The most that is paid per gas, in units."""
     training_blocks: U63
-    """The time from acceptance to the proof, unless the estimate's ``training_blocks`` is longer."""
+    """The solver's time from accepting the task to registering its proof. If the estimate's ``training_blocks`` is
+    longer, that applies."""
 
 
 class Options(Record):

@@ -44,7 +44,7 @@ class TaskStatus(StrEnum):
     CANCELLED = "cancelled"
     """The submitter cancelled it, or holders did not sign for its data."""
     EXPIRED = "expired"
-    """No worker was drawn in time, or too many passed it on."""
+    """No worker was drawn in time, or too many of the drawn workers declined the job or dropped out."""
 
 
 PROFILING, POOLED, ASSIGNED, TRAINING, PROVED, AUDITING, DISPUTED, SETTLED, FAILED, CANCELLED, EXPIRED = map(
@@ -200,10 +200,11 @@ class Requirements(Record):
     """What a submitter requires of a task's workers, so that its estimate holds (`tasks.options`)."""
 
     pool_stake: U63 = 0
-    """The least stake of the verifiers that could be drawn for an audit. Below it no solver is drawn, and a proof waits
-    (`proofs.pools`)."""
+    """The least stake that the task's pool, the verifiers that could be drawn for it, must have. While the pool has
+    less, no solver is drawn, and a proof waits for its verifiers for a limited time (`proofs.pools`)."""
     slashable: bool = False
-    """Whether the solver must have declared a runtime version under which withholding any state costs its stake."""
+    """Whether the submitter requires a solver that has declared runtime version 4 or later. Older solvers are not
+    slashed for every checkpoint that they withhold."""
 
 
 NO_REQUIREMENTS = Requirements()
@@ -287,7 +288,7 @@ def kept_until(ended: int) -> int:
 
 @PALLET.event
 class Submitted(Record):
-    """A task entered the chain with its price at the limit and its escrow."""
+    """A task was submitted. Its fees are calculated at its price limit, and held in escrow."""
 
     task: Hash
     """The task's id."""
@@ -319,7 +320,7 @@ class Continued(Record):
 
 @PALLET.event
 class ProfileSought(Record):
-    """The tolerant task waits for a verifier that measures its noise, until ``deadline``; ``reason`` says why."""
+    """The tolerant task waits until ``deadline`` for a verifier to measure its noise. ``reason`` says why it waits."""
 
     task: Hash
     """The task's id."""
@@ -331,7 +332,8 @@ class ProfileSought(Record):
 
 @PALLET.event
 class Pooled(Record):
-    """The task waits for a solver until ``deadline``, after ``attempt`` earlier ones; ``reason`` says why."""
+    """The task waits for a solver until ``deadline``, for the given ``reason``. ``attempt`` counts the attempts used so
+    far."""
 
     task: Hash
     """The task's id."""
@@ -345,7 +347,7 @@ class Pooled(Record):
 
 @PALLET.event
 class Assigned(Record):
-    """A solver was drawn of ``candidates``; it is paid ``price`` for a unit of gas, ``lock`` of its bond is locked."""
+    """A solver was drawn from among ``candidates`` solvers. It is paid ``price`` per gas, and stakes ``lock``."""
 
     task: Hash
     """The task's id."""
@@ -365,7 +367,7 @@ class Assigned(Record):
 
 @PALLET.event
 class Accepted(Record):
-    """The solver trains; its proof is due by ``deadline``."""
+    """The solver accepted the task. Its proof is due by ``deadline``."""
 
     task: Hash
     """The task's id."""
@@ -377,7 +379,7 @@ class Accepted(Record):
 
 @PALLET.event
 class Progressed(Record):
-    """A heartbeat of the solver: steps done, and the loss as the bits of an f32."""
+    """The solver sent a heartbeat: the number of steps done, and the loss as the bits of an f32."""
 
     task: Hash
     """The task's id."""
@@ -435,7 +437,7 @@ class StatusChanged(Record):
 
 @PALLET.event
 class Paid(Record):
-    """A task moved money: to ``account`` in ``role``, see `Payment`."""
+    """The task paid ``amount`` to ``account``. ``role`` is the purpose, as in a `Payment`."""
 
     task: Hash
     """The task's id."""
@@ -449,7 +451,7 @@ class Paid(Record):
 
 @PALLET.event
 class Settled(Record):
-    """The task settled: its final state root, and what each party received from the escrow."""
+    """The task settled. The fields give its final state root, and what each party received from the escrow."""
 
     task: Hash
     """The task's id."""
@@ -493,7 +495,10 @@ class Cancelled(Record):
 
 @PALLET.event
 class Expired(Record):
-    """The task expired: no solver, or too few verifiers, took it at its price limit."""
+    """The task expired: no worker was drawn in time, or too many of the drawn workers declined the job or dropped out.
+
+    No worker is drawn if there is no solver, or there are too few verifiers, at the task's price limit.
+    """
 
     task: Hash
     """The task's id."""

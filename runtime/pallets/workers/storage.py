@@ -245,7 +245,7 @@ class Withdrawn(Record):
 
 @PALLET.event
 class BondLocked(Record):
-    """A job took part of a bond as security."""
+    """A job locked part of a worker's bond."""
 
     account: AccountId
     """The worker's account."""
@@ -259,7 +259,7 @@ class BondLocked(Record):
 
 @PALLET.event
 class BondUnlocked(Record):
-    """A job is over for this worker: what was left of its lock backs nothing any more."""
+    """A worker's job is over, and what was left of the job's lock is unlocked."""
 
     account: AccountId
     """The worker's account."""
@@ -273,7 +273,8 @@ class BondUnlocked(Record):
 
 @PALLET.event
 class Slashed(Record):
-    """Part of a lock was taken; ``to_treasury`` of it went to the treasury, the rest to those who had a claim."""
+    """A worker lost ``amount`` of a job's stake. The treasury received ``to_treasury``, and other accounts, such as
+    challengers, the rest."""
 
     account: AccountId
     """The worker's account."""
