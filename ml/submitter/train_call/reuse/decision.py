@@ -26,8 +26,7 @@ class Rule(Enum):
     OTHER_COMPILER = "replay", "may repeat a training that another release of Solvent or PyTorch compiled"
     UNDECIDED = (
         "ask",
-        "may repeat such a training, but the **replay** could not tell whether the old and the new program train "
-        "alike, and you have not confirmed that they do",
+        "is still in doubt after that **replay** (see below), and you have not confirmed that the training is the same",
     )
     NAME_TAKEN = "ask", "has the `name` of another training"
     UNPAID = (
