@@ -153,6 +153,8 @@ The [glossary](glossary.md) has more.
   middle of the schedule.
 - A *draw* is the chain's random choice of workers, seeded by a random value, the *beacon*. A task's *pool* is the
   verifiers that could be drawn for it. It is unrelated to the transaction pool.
+- Solvers compete for a task in an [*auction*](../design/incentives.md#worker-selection-and-pay), which draws one of
+  them and sets its price.
 - An *attempt* is one solver's try at a task. The solver reports its step and loss in *heartbeats*. At the end, it posts
   a *proof*: the hashes (*state roots*) of its checkpoints. A *segment* is the steps between two checkpoints.
 - In an *audit*, a verifier replays some segments. The proof can then still be disputed during the *challenge window*.
@@ -162,7 +164,8 @@ The [glossary](glossary.md) has more.
 - A task *settles* when its proof can no longer be disputed. Its *timeline* is the list of its events.
 - A [*tolerant*](../guides/tolerance.md) task need not replay bit for bit, unlike an *exact* one. A verifier first
   measures its rounding noise, the *profile*. Audits then give a *report* on each segment, and a report that fails the
-  segment is an *accusation*.
+  segment is an *accusation*. To measure noise, a verifier compares an exact replay with *perturbed replays*, which add
+  noise that imitates rounding.
 
 **Workers**
 
@@ -173,6 +176,8 @@ The [glossary](glossary.md) has more.
   witness, a *forced error*. The verifier's *forcing secret* and a beacon select those audits.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false. Finding a forced error
   wins a *jackpot* from an account called the *pot*, or jackpot pool.
+- In a *full audit*, the verifiers divide all segments among them. Whistleblowers then recheck only a *sample* of each
+  verifier's segments. The spec's `audits` is the number of segments in that sample.
 
 **Files**
 
@@ -283,8 +288,12 @@ def _task_statuses() -> list[str]:
 
 def _timeline_kinds() -> list[str]:
     about = "The `kind` of a [TimelineEntry](#timelineentry) names its event. Later releases may add kinds."
-    about += "\nNames such as `deadline` are the event's `fields`."
-    about += " A *state* is a checkpoint, and a *lock* is the part of a bond that one job locks."
+    about += "\nNames such as `deadline` are the event's `fields`. The fields `urls` and `readers` are counts."
+    about += "\nA *state* is a checkpoint, and a *lock* is the part of a bond that one job locks."
+    about += "\n\nA verifier replays a segment of a tolerant task several times: once exactly, and then with noise."
+    about += "\n\nA verifier that passes an audit commits to two witnesses, one true and one false, and reveals one."
+    about += "\nAfter a bet, it must show which one it claims to be true."
+    about += " If its error was forced, that witness gets a new challenge window."
     lines = ["## Timeline kinds", "", about, "", "| kind | event | meaning |", "|---|---|---|"]
     for word, pallet, event in list_kinds():
         summary = inspect.cleandoc(event.__doc__ or "").split("\n\n")[0].replace("\n", " ")

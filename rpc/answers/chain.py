@@ -16,7 +16,8 @@ from solvent.rpc.answers.basic_types import (
 
 
 class DigestJson(TypedDict):
-    """The digest's items, each with its ``kind`` (Slot, BeaconOutput, NextAuthorities, Seal) and its fields."""
+    """The consensus data in a block's header. Each item of ``logs`` has a ``kind`` (Slot, BeaconOutput,
+    NextAuthorities or Seal) and the fields of that kind."""
 
     logs: list[ObjectJson]
 

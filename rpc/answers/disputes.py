@@ -253,8 +253,8 @@ class DisputeDetailJson(_DisputeJson):
     """A dispute with its moves and payments.
 
     The parties bisect several Merkle trees in turn, the ``levels``: from a segment to one step, one tensor, and a few
-    scalar operations. ``leaf`` is where they ended. The words with ``pack`` concern a step's last action, which packs
-    its results into the next state.
+    scalar operations. ``leaf`` is where they ended. A step ends by *packing* its results into the next state.
+    The reasons ``wrong_pack`` and ``pack_confirmed`` mean that the dispute was decided there.
 
     The transaction fees of both sides' moves go from the dispute's bond to the treasury. They are in ``feesFromBond``,
     and not among the ``payments``."""

@@ -234,7 +234,8 @@ class ErrorDocsJson(TypedDict):
 
 
 class ConstantJson(TypedDict):
-    """A parameter of this network, as its genesis set it: the group and the name, and the value as JSON."""
+    """A parameter of this network, as its genesis set it. ``name`` is its full name, such as ``market.forced_rarity``,
+    and ``value`` is JSON."""
 
     name: str
     value: Any

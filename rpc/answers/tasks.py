@@ -302,8 +302,8 @@ class OriginJson(TypedDict):
 
 
 class BroughtJson(TypedDict):
-    """Weights that the submitter of ``task`` uploaded, such as a pretrained model's, and their state root. The size is
-    null if the program that read them was pruned."""
+    """Weights that the submitter of ``task`` uploaded, such as a pretrained model's, and their state root.
+    ``tensors`` and ``bytes`` are null if the program that read the weights was pruned."""
 
     task: HashJson
     root: HashJson
@@ -374,7 +374,8 @@ class TaskDetailJson(StoredTaskJson):
     """A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its model.
     These three lists need the index. The first fields are those of `TaskSummary`.
 
-    - ``lineage`` lists up to 32 tasks that this one continues, nearest first. For earlier ones, request the last.
+    - ``lineage`` lists up to 32 tasks that this one continues, nearest first. For earlier tasks, call `tasks_get`
+      on the last task in that list.
     - ``brought`` is the uploaded weights, if any, from which the last task in ``lineage`` started. If ``lineage`` is
       empty, it refers to this task.
     - ``assurance`` assumes honest verifiers, and a solver that can be slashed.
@@ -387,8 +388,8 @@ class TaskDetailJson(StoredTaskJson):
       f32, and an unknown one has all bits set.
     - ``silences`` is the result of `tasks_silences`.
 
-    300,000 blocks of the clock after settlement, the chain prunes the ``program``, ``profile``, ``requirements`` and
-    ``proof``, which become null. A node with an index still returns the ``payments``.
+    Once the clock has advanced by 300,000 since settlement, the chain prunes the ``program``, ``profile``,
+    ``requirements`` and ``proof``, which become null. A node with an index still returns the ``payments``.
     """
 
     continuedBy: list[HashJson]

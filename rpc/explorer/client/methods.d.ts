@@ -35,10 +35,10 @@ export interface MethodTypes {
   "author_rotateKeysWithOwner": { params: [owner: string] | { owner: string }; result: Rotated };
   /**
    * Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. If
-   * several programs share an account, each should pass its own random `senderKey` of up to 32 bytes. With a
-   * `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce. The call can fail because
-   * this node has recently accepted the identical extrinsic. If that earlier call had your `senderKey`, the error's
-   * `data.isRepeat` is true: your own program sent it. If it had another `senderKey`, `data.isRepeat` is false.
+   * several programs share an account, each should identify itself by a random `senderKey` of up to 32 bytes. With a
+   * `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce. The node refuses a
+   * duplicate of an extrinsic that it has recently accepted. If both submissions had a `senderKey`, the error's
+   * `data.isRepeat` shows who sent the first: true for your program, and false for another.
    */
   "author_submitExtrinsic": { params: [extrinsic: string, senderKey?: string | null] | { extrinsic: string; senderKey?: string | null }; result: string };
   /**
@@ -346,10 +346,10 @@ export interface MethodTypes {
   "tasks_unsubscribeTimeline": { params: [subscription: string] | { subscription: string }; result: boolean };
   /**
    * List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
-   * The list also has fees that the account paid. Each has the `role` `storage`, whatever it paid for, and counts as a
-   * fee in all totals. Its `feeFor` gives the purpose: `storage` (holders' pay), `bets` (on witnesses) or `duties`.
-   * Duties are calls that the chain requires of a worker. Their transaction fees are charged separately: either in
-   * advance, or when the job ends, or out of a bond.
+   * The list also has fees that the account paid. Totals count them as fees, not as slashes. A fee's `role` is always
+   * `storage`, so read its purpose from `feeFor`: `storage` (holders' pay), `bets` (on witnesses) or `duties`. Duties
+   * are calls that the chain requires of a worker. Their transaction fees are charged separately: either in advance,
+   * or when the job ends, or out of a bond.
    */
   "workers_earnings": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfEarning };
   /** Return an account's record in each worker role, and its unbonding funds. */
@@ -1074,8 +1074,8 @@ export interface BlockSummary { number: string; hash: string; parentHash: string
 export interface Bound { group: string; name: string; value: string; lowest: string; highest: string; unit: string; shown: string; applies: string; words: string }
 
 /**
- * Weights that the submitter of `task` uploaded, such as a pretrained model's, and their state root. The size is null
- * if the program that read them was pruned.
+ * Weights that the submitter of `task` uploaded, such as a pretrained model's, and their state root. `tensors` and
+ * `bytes` are null if the program that read the weights was pruned.
  */
 export interface Brought { task: string; root: string; tensors: number | null; bytes: string | null }
 
@@ -1110,7 +1110,10 @@ export interface Claim { start: string; end: string; firstStep: number; steps: n
 /** The time that each party has left for its moves, as a number of blocks on the chain's clock. */
 export interface Clocks { defender: string; challenger: string }
 
-/** A parameter of this network, as its genesis set it: the group and the name, and the value as JSON. */
+/**
+ * A parameter of this network, as its genesis set it. `name` is its full name, such as `market.forced_rarity`, and
+ * `value` is JSON.
+ */
 export interface Constant { name: string; value: unknown }
 
 /**
@@ -1138,7 +1141,10 @@ export interface Decision { kind: "SetParameters" | "ScheduleRules" | "Pay" | "C
  */
 export interface Demand { task: string; segment: number; status: string; demander: string; byVerifier: boolean; opened: Moment; ended: Moment | null; deadline: string; placement: Placement | null; indexedFrom: string }
 
-/** The digest's items, each with its `kind` (Slot, BeaconOutput, NextAuthorities, Seal) and its fields. */
+/**
+ * The consensus data in a block's header. Each item of `logs` has a `kind` (Slot, BeaconOutput, NextAuthorities or
+ * Seal) and the fields of that kind.
+ */
 export interface Digest { logs: Array<{ [name: string]: unknown }> }
 
 /** Disputes by status. */
@@ -1146,9 +1152,10 @@ export interface DisputeCounts { total: number; open: number; challenger_won: nu
 
 /**
  * A dispute with its moves and payments. The parties bisect several Merkle trees in turn, the `levels`: from a segment
- * to one step, one tensor, and a few scalar operations. `leaf` is where they ended. The words with `pack` concern a
- * step's last action, which packs its results into the next state. The transaction fees of both sides' moves go from
- * the dispute's bond to the treasury. They are in `feesFromBond`, and not among the `payments`.
+ * to one step, one tensor, and a few scalar operations. `leaf` is where they ended. A step ends by *packing* its
+ * results into the next state. The reasons `wrong_pack` and `pack_confirmed` mean that the dispute was decided there.
+ * The transaction fees of both sides' moves go from the dispute's bond to the treasury. They are in `feesFromBond`,
+ * and not among the `payments`.
  * - `status`: open, challenger_won, defender_won; later releases may add values
  */
 export interface DisputeDetail { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; claim: Claim; moves: Array<Move>; levels: Array<Level>; leaf: Leaf | null; verdict: Verdict | null; payments: Array<Sum>; slashes: Array<Sum>; feesFromBond: string }
@@ -1842,16 +1849,16 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
 /**
  * A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its model.
  * These three lists need the index. The first fields are those of `TaskSummary`. - `lineage` lists up to 32 tasks that
- * this one continues, nearest first. For earlier ones, request the last. - `brought` is the uploaded weights, if any,
- * from which the last task in `lineage` started. If `lineage` is empty, it refers to this task. - `assurance` assumes
- * honest verifiers, and a solver that can be slashed. - `pool` is who could have been drawn to audit the latest proof.
- * It is null before a draw, or if the runtime did not record it. - `shortage` is set while the proof waits for a pool
- * that meets the `requirements`. - `rules` is the runtime version that the task's workers must support. - `readers` is
- * set if the task is private. Its workers are drawn from that allowlist. - `losses` is the blob with the loss of every
- * step, once the solver has attached it. Each loss is a little-endian f32, and an unknown one has all bits set. -
- * `silences` is the result of `tasks_silences`. 300,000 blocks of the clock after settlement, the chain prunes the
- * `program`, `profile`, `requirements` and `proof`, which become null. A node with an index still returns the
- * `payments`.
+ * this one continues, nearest first. For earlier tasks, call `tasks_get` on the last task in that list. - `brought` is
+ * the uploaded weights, if any, from which the last task in `lineage` started. If `lineage` is empty, it refers to
+ * this task. - `assurance` assumes honest verifiers, and a solver that can be slashed. - `pool` is who could have been
+ * drawn to audit the latest proof. It is null before a draw, or if the runtime did not record it. - `shortage` is set
+ * while the proof waits for a pool that meets the `requirements`. - `rules` is the runtime version that the task's
+ * workers must support. - `readers` is set if the task is private. Its workers are drawn from that allowlist. -
+ * `losses` is the blob with the loss of every step, once the solver has attached it. Each loss is a little-endian f32,
+ * and an unknown one has all bits set. - `silences` is the result of `tasks_silences`. Once the clock has advanced by
+ * 300,000 since settlement, the chain prunes the `program`, `profile`, `requirements` and `proof`, which become null.
+ * A node with an index still returns the `payments`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
