@@ -94,8 +94,8 @@ class Client:
     outcome. Every method that sends a request can raise `NodeUnreachable`, `RpcFailed` (the node returned an error) or
     `BadAnswer` (the response is malformed). All of them derive from `ClientError`.
 
-    If a node's rate limit refuses a call, the client waits and tries again. Waiting calls go in the order of the
-    deadlines that `solvent.pacing.due_at` gives them.
+    If a node's rate limit refuses a call, the client waits and tries again. If several calls wait, urgent ones go
+    first, such as a worker's call for the job with the nearest deadline.
 
     Given several nodes, the client switches away from one that is down, has no peers or falls behind. It never switches
     to a node of another chain. The new node gets the client's pending extrinsics, unchanged, and its recent blobs.

@@ -166,7 +166,8 @@ class Plan(ABC):
     def count_required(self, jobs: int) -> int:
         """Return how many of a round's ``jobs`` must finish.
 
-        If that many have finished after 60 seconds, the others get another 60 seconds by default (`Run.patience`).
+        Once that many have finished, the other jobs get extra time: by default as long as the round has taken so far
+        (`Run.patience`). For example, if the required jobs took 60 seconds, the others get 60 more.
         """
         return jobs
 

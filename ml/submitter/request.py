@@ -99,7 +99,8 @@ class Request:
         ),
     )
     """How many segments each verifier replays, besides the initialization. With ``assurance="full"``, a verifier
-    replays its whole share of the segments, and this is the number on which its own work is checked."""
+    replays its whole share of the segments. ``audits`` is then how many of those segments a whistleblower, a worker who
+    checks verifiers, may recheck."""
 
     verifiers: int = field(
         default=1,
@@ -123,7 +124,8 @@ class Request:
         ),
     )
     """The price that you offer per gas, the unit of computation, in nano-SOLV. The default is the market price, up to
-    100. A tiny task's price may be raised towards its workers' transaction fees."""
+    100. A tiny task might pay its workers less than their transaction fees. Solvent then raises the price to help
+    cover those fees, even if you set it."""
 
     training_blocks: int | None = field(
         default=None,
@@ -194,9 +196,9 @@ class Request:
             estimate_note="Its deadlines assume {:,g} GFLOP/s, which its workers must promise (--min-speed).",
         ),
     )
-    """Draw only workers that promise this many GFLOP/s, and set the deadlines by it. By default there is no minimum. If
-    the training would then not fit the network's longest deadline, the default is the lowest power of two with which it
-    fits."""
+    """Draw only workers that promise this many GFLOP/s, and set the deadlines by it. By default, Solvent requires a
+    speed only if a slow worker could not finish within the network's longest deadline. It then chooses the lowest speed
+    that is enough, rounded up to a power of two."""
 
     def __post_init__(self) -> None:
         self._validate_combinations()

@@ -518,8 +518,8 @@ class Run:
     def retry(self) -> None:
         """Mark the current round's failed, expired, cancelled or pruned tasks for resubmission. Raises `RunBusy`.
 
-        If a task has expired, or was cancelled and lacks the workers that it requires, the workers for which the run
-        was priced may be gone for good. The run is then priced again for the current workers, and logs what they
+        Workers may have left since the run was priced. So the run is priced again in two cases: if a task has expired,
+        or if the network lacks the workers that a cancelled task requires. The run then logs what the current workers
         guarantee.
         """
         cause = ""

@@ -148,9 +148,9 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     the same return value. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``. If you give
     ``epochs`` or ``steps``, leave Lightning's trainer out.
 
-    These calls always act as with ``advance=True``. They run one task, unless a callback may stop or change the
-    training: then a task ends at each evaluation or checkpoint. They take the library's own keywords too, such as
-    ``resume_from_checkpoint``, ``datamodule`` and ``ckpt_path``.
+    A call that replaces ``trainer.train()`` or ``fit`` always acts as with ``advance=True``, described below. It runs
+    one task, unless a callback may stop or change the training: then a task ends at each evaluation or checkpoint. It
+    takes the library's own keywords too, such as ``resume_from_checkpoint``, ``datamodule`` and ``ckpt_path``.
 
     :param loss: None if the model returns its own, as Hugging Face models do.
     :param data: arrays, tensors, a data frame, a ``Dataset`` or ``DataLoader``, a path, or a pair (train, test).
@@ -175,8 +175,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param certify: a folder for the weights that the model ends with, the trainer's tokenizer, a model card and a
         certificate (docs/guides/certificates.md). Solvent checks that the folder is usable before anything is paid.
     :param include_data: also publish the training rows and the first weights in the ``certify`` folder, so that anybody
-        can replay the training. The inputs of the trainings that this one continues are published too. Weights that a
-        base model on the Hugging Face Hub has are left out, and so are the inputs of private tasks.
+        can replay the training. The inputs of the trainings that this one continues are published too. The folder
+        leaves out the inputs of private tasks, and any weights that are in a base model on the Hugging Face Hub.
     :param local: True to train in this process, on all its cores, or a GPU such as ``"cuda:1"``. That needs no node,
         and ignores ``budget``, ``limit``, ``name``, ``account`` and the terms in ``request`` that concern workers and
         prices. The same program, data, first weights and seed give the same bits on every supported machine. A killed

@@ -67,7 +67,8 @@ class Claim:
         your own test rows.
     :ivar standing: What it rests on.
     :ivar how: What is claimed and what was examined, in a few words.
-    :ivar unconfirmed: What is present or was asked for, and could not be confirmed.
+    :ivar unconfirmed: The reasons why the claim is in doubt, such as a file that the task did not record, or a replay
+        that you asked for and that could not run.
     """
 
     subject: str

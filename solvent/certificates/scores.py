@@ -86,12 +86,13 @@ class Score:
 
     :ivar certified: The chain, the evaluation's task, and the tasks that it took the weights from.
     :ivar scorer: ``classification``, ``regression`` or ``tokens``.
-    :ivar results: The scorer's tables as little-endian float32, one after the other.
+    :ivar results: Every row's results, such as its label, loss and prediction, as little-endian float32. They are
+        stored column by column.
     :ivar weights_root: The root of a state that has only the model's tensors.
     :ivar dataset: What the folder's publisher calls the data. Nothing proves it.
     :ivar version: The version of the score's JSON file. It determines the formulas of the metrics.
-    :ivar drafts: The evaluated rows, if they are generated texts and the folder has them. This includes texts that the
-        evaluation showed not to be the model's output.
+    :ivar drafts: The evaluated rows, if they are generated texts and the folder has them. PyTorch drafts each text, and
+        the evaluation checks that the model gives exactly those tokens. Drafts that failed this check are included.
     """
 
     certified: Certified

@@ -165,8 +165,8 @@ def verify_folder(
     :param client: A connection to a node. The certificate's proof is then renewed against that node's latest finalized
         block. Without a client, nothing is sent.
     :param now: The time, in seconds since 1970. Default: the system clock.
-    :param allow: Relative paths of files that you accept although the task did not record them, or although they point
-        to other files. A recorded file that was changed always fails.
+    :param allow: Relative paths of doubtful files that you accept. A file is doubtful if the task did not record it, or
+        if a setting in it may point to other files or code. A recorded file that was changed always fails.
     :param accept_unconfirmed: Return a result whose ``ok`` is false, instead of raising `Unconfirmed`.
     :raises Unconfirmed: The weights are certified, but something else in the folder is not confirmed.
     :raises NotChecked: Nothing could be checked.

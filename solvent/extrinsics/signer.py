@@ -37,7 +37,8 @@ class Submitted:
     :ivar block_number: The height of ``anchor``.
     :ivar death: The first height at which it can no longer be included.
     :ivar anchor: The hash of the block that it was signed for. Only descendants of that block can include it.
-    :ivar after: The hash of the best block when it was signed, which cannot include it; empty if unknown.
+    :ivar after: The hash of the best block at the time of signing; empty if unknown. That block cannot include the
+        extrinsic.
     """
 
     hash: bytes
