@@ -53,8 +53,8 @@ false witness: a *forced error*.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false.
   Finding a forced error wins a *jackpot* from an account called the *pot*.
 - The *replay's price* is the verifier's fee for the segments that its witness covers. \
-A witness covers the audited segments of two or more training steps, \
-but only a sample of them in a [full audit](../guides/assurance.md).
+A witness covers each audited segment that is at least two training steps long. \
+In a [full audit](../guides/assurance.md), it covers only a sample of those segments.
 - A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
 Its *noise profile* measures its rounding noise before training.
 - A *placement* is a set of a task's files that paid *holders* store. \
@@ -82,8 +82,8 @@ From runtime version 7, a worker shows that it is online by renewing a *lease*. 
 If it [goes offline](../design/incentives.md#workers-that-go-offline), the lease expires and it gets no new jobs.
 The times below hold on all presets but `dev`, which has no leases. No vote changes them.
 
-Renewals are free, so a large network limits their number. The table's last column gives a number of workers. \
-With more workers than that, the time in that row grows in proportion.
+Renewals are free, so a large network spaces them out. \
+If a role has more workers than the table's last column says, that row's time grows in proportion to their number.
 For example, 900 solvers are twice 450, so a solver's lease then lasts 2 h.
 
 | what | blocks | time | grows above |
