@@ -52,9 +52,8 @@ and gives a *verdict*: pass or fail.
 false witness: a *forced error*.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false.
   Finding a forced error wins a *jackpot* from an account called the *pot*.
-- The *replay's price* is the verifier's fee for the segments that its witness covers. \
-A witness covers each audited segment that is at least two training steps long. \
-In a [full audit](../guides/assurance.md), it covers only a sample of those segments.
+- The *replay's price* is the verifier's fee for the audited segments that have at least two training steps. \
+In a [full audit](../guides/assurance.md), only a sample of those segments counts.
 - A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
 Its *noise profile* measures its rounding noise before training.
 - A *placement* is a set of a task's files that paid *holders* store. \
@@ -83,8 +82,8 @@ If it [goes offline](../design/incentives.md#workers-that-go-offline), the lease
 The times below hold on all presets but `dev`, which has no leases. No vote changes them.
 
 Renewals are free, so a large network spaces them out. \
-If a role has more workers than the table's last column says, that row's time grows in proportion to their number.
-For example, 900 solvers are twice 450, so a solver's lease then lasts 2 h.
+Above a certain number of workers in a role, each time in the table below grows in proportion to their number.
+For example, a lease lasts 1 h with up to 450 solvers, and 2 h with 900.
 
 | what | blocks | time | grows above |
 |---|---:|---:|---:|
