@@ -314,8 +314,8 @@ class Client:
         :param pallet: The pallet's name, such as ``"balances"``.
         :param args: The call's argument record, such as ``balances.Transfer(to, amount)``.
         :param tip: An extra fee for priority in the pool, in units. The client adds a random amount below 10,000 units,
-            to tell equal calls apart. It adds nothing to a call that can be free or operational, such as a move in a
-            dispute.
+            to tell equal calls apart. It adds nothing to a call that can be free, or that can use the space which
+            blocks reserve for urgent calls. A move in a dispute is an example.
         :param anchor: Make the extrinsic valid only in descendants of this block. Use it if the call would be wrong on
             another fork. By default the extrinsic survives a reorganization.
         :returns: The submitted extrinsic, to pass to `wait`.

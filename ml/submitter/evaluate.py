@@ -66,9 +66,9 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
         task's weights are evaluated instead of the model's own.
     :param output: the key or the index of the output to score, if the model returns several and Solvent cannot infer
         the right one from the model's loss.
-    :param local: True to evaluate in this process, on all its cores, or a GPU such as ``"cuda:1"``. The results are the
-        network's, bit for bit. ``budget``, ``account`` and the terms in ``request`` that concern workers and prices are
-        ignored. A ``request`` with a ``start`` is refused.
+    :param local: True evaluates in this process, on all its cores. A device name such as ``"cuda:1"`` evaluates on that
+        GPU. The results are the network's, bit for bit. ``budget``, ``account`` and the terms in ``request`` that
+        concern workers and prices are ignored. A ``request`` with a ``start`` is refused.
     :raises BudgetExceeded: if the price exceeds ``budget``, or you decline it.
     :raises NoResult: if the task ends without results, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for unreadable data, an ambiguous output or target, or a model that is unsupported or whose

@@ -98,9 +98,9 @@ class Request:
             "those on which each verifier is checked.",
         ),
     )
-    """How many segments each verifier replays, besides the initialization. With ``assurance="full"``, a verifier
-    replays its whole share of the segments. ``audits`` is then how many of those segments a whistleblower, a worker who
-    checks verifiers, may recheck."""
+    """How many segments each verifier replays, besides the initialization. With ``assurance="full"``, the meaning
+    changes, since the verifiers divide all segments among them. Other workers, the whistleblowers, may then recheck
+    this many segments of each verifier."""
 
     verifiers: int = field(
         default=1,

@@ -519,8 +519,8 @@ class Run:
         """Mark the current round's failed, expired, cancelled or pruned tasks for resubmission. Raises `RunBusy`.
 
         Workers may have left since the run was priced. So the run is priced again in two cases: if a task has expired,
-        or if the network lacks the workers that a cancelled task requires. The run then logs what the current workers
-        guarantee.
+        or if the network lacks the workers that a cancelled task requires. The run then logs how likely the current
+        workers are to catch cheating.
         """
         cause = ""
         with self.editing() as journal:

@@ -148,9 +148,10 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     the same return value. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``. If you give
     ``epochs`` or ``steps``, leave Lightning's trainer out.
 
-    A call that replaces ``trainer.train()`` or ``fit`` always acts as with ``advance=True``, described below. It runs
-    one task, unless a callback may stop or change the training: then a task ends at each evaluation or checkpoint. It
-    takes the library's own keywords too, such as ``resume_from_checkpoint``, ``datamodule`` and ``ckpt_path``.
+    A call that replaces ``trainer.train()`` or ``fit`` always acts as with ``advance=True``, described below. It takes
+    the library's own keywords too, such as ``resume_from_checkpoint``, ``datamodule`` and ``ckpt_path``. By default it
+    runs one task. In some cases, such as early stopping or a callback of your own, a task ends at each evaluation or
+    checkpoint (docs/reference/trainers.md#parts-and-tasks).
 
     :param loss: None if the model returns its own, as Hugging Face models do.
     :param data: arrays, tensors, a data frame, a ``Dataset`` or ``DataLoader``, a path, or a pair (train, test).
@@ -170,17 +171,17 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param request: the task's terms, such as its mode and how much of it is audited. See
         `solvent.ml.submitter.Request`.
     :param advance: for a call inside your own loop. The training starts from the current state of the optimizer and the
-        scheduler, and updates both. So repeating the call trains further. After a restart, each such call is recognised
-        and not paid again.
+        scheduler, and updates both. So repeating the call trains further. If you run the script again, it does not pay
+        again for the calls that it has already made.
     :param certify: a folder for the weights that the model ends with, the trainer's tokenizer, a model card and a
         certificate (docs/guides/certificates.md). Solvent checks that the folder is usable before anything is paid.
     :param include_data: also publish the training rows and the first weights in the ``certify`` folder, so that anybody
         can replay the training. The inputs of the trainings that this one continues are published too. The folder
         leaves out the inputs of private tasks, and any weights that are in a base model on the Hugging Face Hub.
-    :param local: True to train in this process, on all its cores, or a GPU such as ``"cuda:1"``. That needs no node,
-        and ignores ``budget``, ``limit``, ``name``, ``account`` and the terms in ``request`` that concern workers and
-        prices. The same program, data, first weights and seed give the same bits on every supported machine. A killed
-        run resumes (docs/guides/local.md).
+    :param local: True trains in this process, on all its cores. A device name such as ``"cuda:1"`` trains on that GPU.
+        A local run needs no node, and ignores ``budget``, ``limit``, ``name``, ``account`` and the terms in ``request``
+        that concern workers and prices. The same program, data, first weights and seed give the same bits on every
+        supported machine. A killed run resumes (docs/guides/local.md).
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/reference/models.md); ``matmul="int8"`` for cheaper linear layers
         (docs/guides/int8.md); ``features`` and ``mapped`` (docs/guides/private-data.md).

@@ -91,8 +91,9 @@ class Score:
     :ivar weights_root: The root of a state that has only the model's tensors.
     :ivar dataset: What the folder's publisher calls the data. Nothing proves it.
     :ivar version: The version of the score's JSON file. It determines the formulas of the metrics.
-    :ivar drafts: The evaluated rows, if they are generated texts and the folder has them. PyTorch drafts each text, and
-        the evaluation checks that the model gives exactly those tokens. Drafts that failed this check are included.
+    :ivar drafts: The texts that the model generated for this score, if the folder has any. Each was first generated in
+        PyTorch, as a draft. The evaluation then checked that the model picks the same tokens with Solvent's exact
+        kernels. Drafts that failed this check are included.
     """
 
     certified: Certified

@@ -162,8 +162,8 @@ def verify_folder(
     :param folder: A folder that ``solvent task result --folder`` wrote. It need not be trusted.
     :param genesis: The network's genesis hash, as bytes or in hex, from a trusted source.
     :param checkpoint: The hash of a trusted block. Without ``client``, it must be one that the certificate contains.
-    :param client: A connection to a node. The certificate's proof is then renewed against that node's latest finalized
-        block. Without a client, nothing is sent.
+    :param client: A connection to a node. The certificate is then also compared with the chain, at that node's latest
+        finalized block. Without a client, nothing is sent.
     :param now: The time, in seconds since 1970. Default: the system clock.
     :param allow: Relative paths of doubtful files that you accept. A file is doubtful if the task did not record it, or
         if a setting in it may point to other files or code. A recorded file that was changed always fails.

@@ -56,13 +56,15 @@ class Offer(NamedTuple):
 
     @property
     def assurance(self) -> tasks.Assurance:
-        """The chance that a single false segment is caught, the stake that the solver then loses, and the highest gain
-        for which tampering still loses money on average, if no verifier colludes."""
+        """How well the task deters cheating. ``detection`` is the chance that a single false segment is caught, and
+        ``loss`` is the stake that the solver then loses. If no verifier colludes, a solver that could gain up to
+        ``deterred`` by tampering loses money on average."""
         return self.guarantee.assurance
 
     @property
     def guarantee(self) -> Guarantee:
-        """What `assurance` rests on: the verifiers that could be drawn, and the task's requirements for the draws."""
+        """What `assurance` rests on. The chain picks a task's workers at random. This records which verifiers it could
+        pick, and what the task requires of its workers, such as a minimum total stake of those verifiers."""
         return cast(Guarantee, self.needs.guarantee)
 
 

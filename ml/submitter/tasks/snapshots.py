@@ -79,7 +79,7 @@ class Snapshot:
     shortage: str = ""
     """If the task waits because the network lacks workers that it requires: a description of those workers."""
     is_version_common: bool = False
-    """Whether all workers were found to support the task's runtime version. If so, the version is not why it waits."""
+    """Whether all workers were found to support the task's runtime version. If so, `stage` omits the version."""
     declines: Declines | None = None
     """The solvers that have declined it, until one accepts."""
     silences: tuple[Silence, ...] = ()
