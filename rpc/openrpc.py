@@ -209,9 +209,9 @@ item might be in an earlier block.
 
 A subscription returns an id, which its notifications carry in `params.subscription`.
 
-The node queues nothing for a slow client. Such a client receives the newest block header and up to 15 before it, so it
-can miss older headers. It still receives every entry of a task's timeline, in batches. A client that does not read for
-20 seconds is disconnected.
+A slow client can miss block headers: if it falls more than 16 blocks behind, the node skips to the newest header.
+The client still receives every entry of a task's timeline, in batches. A client that does not read for 20 seconds is
+disconnected.
 
 The node pings each WebSocket every 20 seconds, and needs no pong. If the client's TCP stops acknowledging, a node on
 Linux closes the connection about a minute after the last acknowledgement.
@@ -249,7 +249,13 @@ SHAPES = """These are the objects that methods return. A field with `?` is optio
 | account | an SS58 address |
 
 An amount is in *units*: 1 SOLV is 10^9 units. A ratio in *parts per 10^9* is an integer: 250000000 is 25 %.
-A *Merkle-sum root* is a Merkle root together with the sum of a number in each leaf.
+
+A *Merkle-sum root* describes a tree whose leaves are a program's nodes. It has two fields: `hash` is the Merkle root,
+and `gas` is the sum of the nodes' scalar operations. This `gas` counts single operations, not thousands.
+
+A program numbers its *values*: the tensors that it reads or computes. An integer field `value` is such a number.
+
+The payment role `audit_repaid` is a verifier's pay for auditing a proof that was voided.
 
 A `dtype` is `f32`, `i32`, `u32` or `u8`. An `op`, `operator` or `opcode` is a name from `runtime/vm/`."""
 
@@ -292,8 +298,10 @@ def _timeline_kinds() -> list[str]:
     about += "\nA *state* is a checkpoint, and a *lock* is the part of a bond that one job locks."
     about += "\n\nA verifier replays a segment of a tolerant task several times: once exactly, and then with noise."
     about += "\n\nA verifier that passes an audit commits to two witnesses, one true and one false, and reveals one."
-    about += "\nAfter a bet, it must show which one it claims to be true."
-    about += " If its error was forced, that witness gets a new challenge window."
+    about += "\nAfter a bet, the verifier reveals its forcing secret, which shows whether the error was forced."
+    about += "\nIf it was, the other witness becomes the verifier's claim, and gets a new challenge window."
+    about += "\nA witness *stands* if its window ends without a refutation."
+    about += "\n\nA task's *claimed final state* is the last checkpoint in its proof, which may still be disputed."
     lines = ["## Timeline kinds", "", about, "", "| kind | event | meaning |", "|---|---|---|"]
     for word, pallet, event in list_kinds():
         summary = inspect.cleandoc(event.__doc__ or "").split("\n\n")[0].replace("\n", " ")

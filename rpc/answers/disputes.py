@@ -56,7 +56,7 @@ class _DisputeJson(TypedDict):
 
 
 class DisputeSummaryJson(_DisputeJson):
-    """A dispute summary. ``moves`` is the number of moves so far."""
+    """A dispute summary. ``moves`` is the number of moves so far. `DisputeDetail` explains ``part``."""
 
     moves: int
 
@@ -124,7 +124,14 @@ class MoveJson(TypedDict):
 
 
 class LevelJson(TypedDict):
-    """One Merkle tree of the bisection, with its selected leaf and its moves."""
+    """One Merkle tree of the bisection, with its selected leaf and its moves. ``level`` says what the leaves are:
+
+    - ``segment``: the state roots at the segment's start and after each step.
+    - ``step``: the values of one step, and then the root of the next state.
+    - ``tensor``: the chunks of one value.
+    - ``state``: the tensors of the state after the step.
+    - ``trace``: the intermediate results in computing one element of a tensor (see `Leaf`).
+    """
 
     level: TreeJson
     root: HashJson | None
@@ -255,6 +262,9 @@ class DisputeDetailJson(_DisputeJson):
     The parties bisect several Merkle trees in turn, the ``levels``: from a segment to one step, one tensor, and a few
     scalar operations. ``leaf`` is where they ended. A step ends by *packing* its results into the next state.
     The reasons ``wrong_pack`` and ``pack_confirmed`` mean that the dispute was decided there.
+
+    A report or profile makes several claims, such as one for each replay. ``part`` is the index of the disputed claim.
+    In a dispute of kind ``witness``, ``part`` is 1 if the verifier's pass of a segment is disputed. Otherwise it is 0.
 
     The transaction fees of both sides' moves go from the dispute's bond to the treasury. They are in ``feesFromBond``,
     and not among the ``payments``."""

@@ -66,7 +66,9 @@ class StatisticsJson(CountedJson):
     """Network statistics. Fields that need the index are null without one. ``paid`` is the total paid to workers.
 
     ``extrinsics``, ``events``, ``paid`` and ``slashed`` cover the ``indexed`` blocks. Accounts, tasks and disputes also
-    include those in the state."""
+    include those in the state.
+
+    ``clockOffset`` is how many seconds the node's system time is ahead of its peers'."""
 
     chain: str
     version: str

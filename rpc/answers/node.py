@@ -57,8 +57,16 @@ class OwnWorkerJson(TypedDict):
 class SyncStateJson(TypedDict):
     """Sync progress, with heights as JSON numbers, as in Substrate.
 
-    ``stage`` is ``synced``, ``connecting`` (no peer has reported its height), ``checkpoint``, ``proofs``, ``state`` or
-    ``blocks``, and ``remainingSeconds`` an estimate for that stage. ``stateDownloaded`` goes from 0 to 1 during a warp
+    ``stage`` is one of:
+
+    - ``connecting``: no peer has reported its height.
+    - ``checkpoint``: the node looks for a block that it was told to trust, and for that block's ancestors.
+    - ``proofs``: a warp sync verifies the changes of the validator set.
+    - ``state``: a warp sync downloads the chain's state.
+    - ``blocks``: the node downloads and executes blocks.
+    - ``synced``: the node has caught up.
+
+    ``remainingSeconds`` is an estimate for the current stage. ``stateDownloaded`` goes from 0 to 1 during a warp
     sync, and ``missingBlocks`` counts the older blocks that are still to be downloaded after it. A block is stale if it
     is older than both one minute and 30 slots. ``staleSeconds`` is the best block's age if that block is stale.
     """

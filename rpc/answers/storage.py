@@ -15,7 +15,8 @@ class BlobQuotaJson(TypedDict):
     - ``quota`` is the account's limit. ``used`` is what its open tasks and recent uploads take of that limit.
     - ``capacity`` is the limit for all accounts together. ``room`` is what their open tasks and recent uploads leave
       free.
-    - ``covered`` is the size of those blobs in ``roots`` that are already counted, and so need no more quota or room.
+    - ``covered`` is how much of the planned upload (the parameter ``roots`` of `blobs_quota`) is already counted, and
+      so needs no more quota or room.
     - ``followsDisk`` is true if the free disk space sets both limits.
     """
 

@@ -287,9 +287,12 @@ class MadeOfJson(TypedDict):
 
 
 class OriginJson(TypedDict):
-    """A task in a merge graph, ``distance`` merges away from the requested one. ``footing`` is ``proven`` if all its
-    source tasks have settled in the states that were merged, ``open`` if some have yet to settle, and ``fallen`` if one
-    never will."""
+    """A task in a merge graph, ``distance`` merges away from the requested one. ``footing`` is one of:
+
+    - ``proven``: all its source tasks have settled, and their final states are the ones that were merged.
+    - ``open``: some source tasks have yet to settle.
+    - ``fallen``: a source task will never settle with the merged result, or is itself ``fallen``.
+    """
 
     task: HashJson
     name: str | None
@@ -376,8 +379,8 @@ class TaskDetailJson(StoredTaskJson):
 
     - ``lineage`` lists up to 32 tasks that this one continues, nearest first. For earlier tasks, call `tasks_get`
       on the last task in that list.
-    - ``brought`` is the uploaded weights, if any, from which the last task in ``lineage`` started. If ``lineage`` is
-      empty, it refers to this task.
+    - ``brought`` is the weights, if any, that were uploaded for the oldest task in ``lineage``, or for this task if
+      ``lineage`` is empty.
     - ``assurance`` assumes honest verifiers, and a solver that can be slashed.
     - ``pool`` is who could have been drawn to audit the latest proof. It is null before a draw, or if the runtime did
       not record it.
@@ -454,7 +457,8 @@ class ValueJson(TensorJson):
 
 
 class InputJson(ValueJson):
-    """A program input. ``kind`` is ``state``, ``batch`` (samples), ``scalar``, or a random ``key`` or ``noise``."""
+    """A program input. ``kind`` is ``state``, ``batch`` (samples), ``scalar``, ``key`` (the seed of the task's
+    random numbers) or ``noise`` (the seed of a perturbed replay's noise)."""
 
     kind: str
     name: str

@@ -34,11 +34,11 @@ export interface MethodTypes {
    */
   "author_rotateKeysWithOwner": { params: [owner: string] | { owner: string }; result: Rotated };
   /**
-   * Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. If
-   * several programs share an account, each should identify itself by a random `senderKey` of up to 32 bytes. With a
-   * `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce. The node refuses a
-   * duplicate of an extrinsic that it has recently accepted. If both submissions had a `senderKey`, the error's
-   * `data.isRepeat` shows who sent the first: true for your program, and false for another.
+   * Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. The node
+   * refuses a duplicate of an extrinsic that it has recently accepted. If several programs share an account, each
+   * should identify itself by a random `senderKey` of up to 32 bytes. With a `senderKey`, the extrinsic never replaces
+   * a pending extrinsic that has the same nonce. If a duplicate and its original both have a `senderKey`, the error
+   * has `data.isRepeat`. That is true if your program sent the original, and false if another program did.
    */
   "author_submitExtrinsic": { params: [extrinsic: string, senderKey?: string | null] | { extrinsic: string; senderKey?: string | null }; result: string };
   /**
@@ -346,10 +346,10 @@ export interface MethodTypes {
   "tasks_unsubscribeTimeline": { params: [subscription: string] | { subscription: string }; result: boolean };
   /**
    * List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
-   * The list also has fees that the account paid. Totals count them as fees, not as slashes. A fee's `role` is always
-   * `storage`, so read its purpose from `feeFor`: `storage` (holders' pay), `bets` (on witnesses) or `duties`. Duties
-   * are calls that the chain requires of a worker. Their transaction fees are charged separately: either in advance,
-   * or when the job ends, or out of a bond.
+   * The list also has fees that the account paid. Totals count them as fees, not as slashes. For compatibility with
+   * older clients, every fee has the `role` `storage`. The real purpose is in `feeFor`: `storage` (holders' pay),
+   * `bets` (on witnesses) or `duties`. Duties are calls that the chain requires of a worker. A duty's transaction fee
+   * is listed only if it was prepaid, deferred to the job's end, or taken from a bond.
    */
   "workers_earnings": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfEarning };
   /** Return an account's record in each worker role, and its unbonding funds. */
@@ -1042,8 +1042,9 @@ export interface Blob { root: string; size: string }
 /**
  * A node's limits on uploads, in bytes. - `quota` is the account's limit. `used` is what its open tasks and recent
  * uploads take of that limit. - `capacity` is the limit for all accounts together. `room` is what their open tasks and
- * recent uploads leave free. - `covered` is the size of those blobs in `roots` that are already counted, and so need
- * no more quota or room. - `followsDisk` is true if the free disk space sets both limits.
+ * recent uploads leave free. - `covered` is how much of the planned upload (the parameter `roots` of `blobs_quota`) is
+ * already counted, and so needs no more quota or room. - `followsDisk` is true if the free disk space sets both
+ * limits.
  */
 export interface BlobQuota { quota: number; used: number; capacity: number; room: number; covered: number; followsDisk: boolean }
 
@@ -1154,14 +1155,16 @@ export interface DisputeCounts { total: number; open: number; challenger_won: nu
  * A dispute with its moves and payments. The parties bisect several Merkle trees in turn, the `levels`: from a segment
  * to one step, one tensor, and a few scalar operations. `leaf` is where they ended. A step ends by *packing* its
  * results into the next state. The reasons `wrong_pack` and `pack_confirmed` mean that the dispute was decided there.
- * The transaction fees of both sides' moves go from the dispute's bond to the treasury. They are in `feesFromBond`,
- * and not among the `payments`.
+ * A report or profile makes several claims, such as one for each replay. `part` is the index of the disputed claim. In
+ * a dispute of kind `witness`, `part` is 1 if the verifier's pass of a segment is disputed. Otherwise it is 0. The
+ * transaction fees of both sides' moves go from the dispute's bond to the treasury. They are in `feesFromBond`, and
+ * not among the `payments`.
  * - `status`: open, challenger_won, defender_won; later releases may add values
  */
 export interface DisputeDetail { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; claim: Claim; moves: Array<Move>; levels: Array<Level>; leaf: Leaf | null; verdict: Verdict | null; payments: Array<Sum>; slashes: Array<Sum>; feesFromBond: string }
 
 /**
- * A dispute summary. `moves` is the number of moves so far.
+ * A dispute summary. `moves` is the number of moves so far. `DisputeDetail` explains `part`.
  * - `status`: open, challenger_won, defender_won; later releases may add values
  */
 export interface DisputeSummary { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; moves: number }
@@ -1329,7 +1332,10 @@ export interface IncomeSpan { first: string; last: string; fees: string; tasks: 
 /** The range of indexed blocks, from `from` to `number`. */
 export interface Indexed { number: string; from: string }
 
-/** A program input. `kind` is `state`, `batch` (samples), `scalar`, or a random `key` or `noise`. */
+/**
+ * A program input. `kind` is `state`, `batch` (samples), `scalar`, `key` (the seed of the task's random numbers) or
+ * `noise` (the seed of a perturbed replay's noise).
+ */
 export interface Input { dtype: string; shape: Array<number>; value: number; kind: string; name: string }
 
 /** A scalar operation that the chain re-executed. */
@@ -1372,7 +1378,10 @@ export interface Leaving { role: string; amount: string; free: number | null }
 export interface LeftOut { reason: string; verifiers: string; stake: string }
 
 /**
- * One Merkle tree of the bisection, with its selected leaf and its moves.
+ * One Merkle tree of the bisection, with its selected leaf and its moves. `level` says what the leaves are: -
+ * `segment`: the state roots at the segment's start and after each step. - `step`: the values of one step, and then
+ * the root of the next state. - `tensor`: the chunks of one value. - `state`: the tensors of the state after the step.
+ * - `trace`: the intermediate results in computing one element of a tensor (see `Leaf`).
  * - `level`: segment, step, tensor, state, trace; later releases may add values
  */
 export interface Level { level: string; root: string | null; width: number; leaf: number | null; leafHash: string | null; moves: Array<number>; label: string; leafLabel: string | null }
@@ -1446,9 +1455,9 @@ export interface Operand { operand: number; from: string; dtype: string | null; 
 export interface Operation { opcode: string; operands: Array<string>; result: string }
 
 /**
- * A task in a merge graph, `distance` merges away from the requested one. `footing` is `proven` if all its source
- * tasks have settled in the states that were merged, `open` if some have yet to settle, and `fallen` if one never
- * will.
+ * A task in a merge graph, `distance` merges away from the requested one. `footing` is one of: - `proven`: all its
+ * source tasks have settled, and their final states are the ones that were merged. - `open`: some source tasks have
+ * yet to settle. - `fallen`: a source task will never settle with the merged result, or is itself `fallen`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
@@ -1793,7 +1802,7 @@ export interface Standing { role: string; obstacle: string | null; paused: boole
 /**
  * Network statistics. Fields that need the index are null without one. `paid` is the total paid to workers.
  * `extrinsics`, `events`, `paid` and `slashed` cover the `indexed` blocks. Accounts, tasks and disputes also include
- * those in the state.
+ * those in the state. `clockOffset` is how many seconds the node's system time is ahead of its peers'.
  */
 export interface Statistics { indexed: Indexed | null; extrinsics: number | null; events: number | null; accounts: number | null; tasks: TaskCounts | null; disputes: DisputeCounts | null; paid: string | null; slashed: string | null; chain: string; version: string; genesisHash: string; time: number | null; best: Place; finalized: Place; blockMilliseconds: number | null; issuance: string; treasury: string; hasFaucet: boolean; peers: number; isSyncing: boolean; clockOffset: number; pool: number; workers: { [name: string]: number }; validators: number; sync: SyncState }
 
@@ -1832,11 +1841,13 @@ export interface StoredExtrinsic { hash: string; pallet: string; call: string; a
 export interface Sum { account: string; role: string; amount: string }
 
 /**
- * Sync progress, with heights as JSON numbers, as in Substrate. `stage` is `synced`, `connecting` (no peer has
- * reported its height), `checkpoint`, `proofs`, `state` or `blocks`, and `remainingSeconds` an estimate for that
- * stage. `stateDownloaded` goes from 0 to 1 during a warp sync, and `missingBlocks` counts the older blocks that are
- * still to be downloaded after it. A block is stale if it is older than both one minute and 30 slots. `staleSeconds`
- * is the best block's age if that block is stale.
+ * Sync progress, with heights as JSON numbers, as in Substrate. `stage` is one of: - `connecting`: no peer has
+ * reported its height. - `checkpoint`: the node looks for a block that it was told to trust, and for that block's
+ * ancestors. - `proofs`: a warp sync verifies the changes of the validator set. - `state`: a warp sync downloads the
+ * chain's state. - `blocks`: the node downloads and executes blocks. - `synced`: the node has caught up.
+ * `remainingSeconds` is an estimate for the current stage. `stateDownloaded` goes from 0 to 1 during a warp sync, and
+ * `missingBlocks` counts the older blocks that are still to be downloaded after it. A block is stale if it is older
+ * than both one minute and 30 slots. `staleSeconds` is the best block's age if that block is stale.
  */
 export interface SyncState { startingBlock: number; currentBlock: number; highestBlock: number; stage: string; remainingSeconds: number | null; stateDownloaded: number | null; missingBlocks: number; staleSeconds: number | null }
 
@@ -1850,15 +1861,15 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
  * A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its model.
  * These three lists need the index. The first fields are those of `TaskSummary`. - `lineage` lists up to 32 tasks that
  * this one continues, nearest first. For earlier tasks, call `tasks_get` on the last task in that list. - `brought` is
- * the uploaded weights, if any, from which the last task in `lineage` started. If `lineage` is empty, it refers to
- * this task. - `assurance` assumes honest verifiers, and a solver that can be slashed. - `pool` is who could have been
- * drawn to audit the latest proof. It is null before a draw, or if the runtime did not record it. - `shortage` is set
- * while the proof waits for a pool that meets the `requirements`. - `rules` is the runtime version that the task's
- * workers must support. - `readers` is set if the task is private. Its workers are drawn from that allowlist. -
- * `losses` is the blob with the loss of every step, once the solver has attached it. Each loss is a little-endian f32,
- * and an unknown one has all bits set. - `silences` is the result of `tasks_silences`. Once the clock has advanced by
- * 300,000 since settlement, the chain prunes the `program`, `profile`, `requirements` and `proof`, which become null.
- * A node with an index still returns the `payments`.
+ * the weights, if any, that were uploaded for the oldest task in `lineage`, or for this task if `lineage` is empty. -
+ * `assurance` assumes honest verifiers, and a solver that can be slashed. - `pool` is who could have been drawn to
+ * audit the latest proof. It is null before a draw, or if the runtime did not record it. - `shortage` is set while the
+ * proof waits for a pool that meets the `requirements`. - `rules` is the runtime version that the task's workers must
+ * support. - `readers` is set if the task is private. Its workers are drawn from that allowlist. - `losses` is the
+ * blob with the loss of every step, once the solver has attached it. Each loss is a little-endian f32, and an unknown
+ * one has all bits set. - `silences` is the result of `tasks_silences`. Once the clock has advanced by 300,000 since
+ * settlement, the chain prunes the `program`, `profile`, `requirements` and `proof`, which become null. A node with an
+ * index still returns the `payments`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
