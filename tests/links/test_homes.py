@@ -7,6 +7,7 @@ verifier                behind NAT, with a node of this build
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -40,6 +41,8 @@ ROUND_TRIP = 0.05
 HOMES = ("submitter", *WORKERS)
 LARGE_BYTES, SMALL_BYTES = 200_000_000, 1_000_000
 CHEAT = "//Eve"
+RELEASE_RUNTIME = 6
+"""The newest runtime version that nodes of 0.6.1 can follow."""
 
 
 @pytest.fixture
@@ -62,9 +65,10 @@ def world(tmp_path: Path, sealed_only: None) -> Iterator[World]:
 
 def found_network(world: World, staging: Path) -> None:
     validator, _ = write_network(staging, 2 * [(PORT, RPC_PORT)], parameters={"consensus": {"beacon_outputs": 3}})
+    genesis = json.loads((staging / "genesis.json").read_text("utf-8")) | {"upgrades": {str(RELEASE_RUNTIME): 1}}
     for name in ("public", *HOMES):
         world.machines[name] = world.net.add(name, is_behind_nat=name in HOMES)
-        shutil.copy(staging / "genesis.json", world.machines[name].disk)
+        (world.machines[name].disk / "genesis.json").write_text(json.dumps(genesis), "utf-8")
     shutil.move(staging / validator.name, world.machines["public"].disk / "public")
     world.start_node("public", "--validator", "--password-file", str(world.net.disk / "public" / "password"))
     world.bootnodes = ["--bootnodes", replace(validator, host=world.machines["public"].address).address]
