@@ -1,7 +1,8 @@
 """RPC subscriptions. They have no queues: when the connection is ready, each polls the chain for what is new.
 
-A slow client therefore costs nothing. It gets the newest head (and up to `MAX_HEADS` before it), and a task's complete
-timeline in batches. `poll` returns the results to send now, and `is_over` ends the subscription after them.
+A slow client therefore costs nothing. It gets up to `MAX_HEADS` new heads, or only the newest if it has missed more,
+and a task's complete timeline in batches. `poll` returns the results to send now, and `is_over` ends the subscription
+after them.
 """
 
 from __future__ import annotations
