@@ -82,7 +82,7 @@ If it [goes offline](../design/incentives.md#workers-that-go-offline), the lease
 The times below hold on all presets but `dev`, which has no leases. No vote changes them.
 
 Renewals are free, so a large network spaces them out. \
-Above a certain number of workers in a role, each time in the table below grows in proportion to their number.
+Above a certain number of workers in a role, the durations below grow in proportion to the number of workers.
 For example, a lease lasts 1 h with up to 450 solvers, and 2 h with 900.
 
 | what | blocks | time | grows above |
