@@ -19,7 +19,7 @@ class Rule(Enum):
     NAMED = "reuse", "repeats a training under its `name`, from other initial weights"
     RESTARTED = (
         "reuse",
-        "may be a restart with only its random layers changed, or a restart before the result was ever loaded",
+        "may be a restart, as defined above, and only its random layers differ or the result was never loaded",
     )
     OTHER_WEIGHTS = "ask", "may be a restart, but other weights differ too and the result was loaded before"
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
