@@ -177,7 +177,7 @@ The [glossary](glossary.md) has more.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false. Finding a forced error
   wins a *jackpot* from an account called the *pot*, or jackpot pool.
 - In a *full audit*, the verifiers divide all segments among them. Whistleblowers then recheck only a *sample* of each
-  verifier's segments. The spec's `audits` is the number of segments in that sample.
+  verifier's segments.
 
 **Files**
 
@@ -259,6 +259,18 @@ The payment role `audit_repaid` is a verifier's pay for auditing a proof that wa
 
 A `dtype` is `f32`, `i32`, `u32` or `u8`. An `op`, `operator` or `opcode` is a name from `runtime/vm/`."""
 
+SHAPE_NOTES = {
+    "Requirements": (
+        "The chain checks `pool_stake` before it draws a solver, and again before it draws the verifiers for\n"
+        "that solver's proof."
+    ),
+    "TaskSpec": (
+        "If `audits` is 3, for example, each verifier replays 3 random segments. In a full audit, it replays\n"
+        "all the segments in its share, and whistleblowers recheck 3 of those."
+    ),
+}
+"""Name of a runtime record -> a paragraph that follows the list of its fields."""
+
 
 def render_markdown(table: MethodTable) -> str:
     """Render a method table as the Markdown page ``docs/reference/rpc.md``."""
@@ -299,8 +311,9 @@ def _timeline_kinds() -> list[str]:
     about += "\n\nA verifier replays a segment of a tolerant task several times: once exactly, and then with noise."
     about += "\n\nA verifier that passes an audit commits to two witnesses, one true and one false, and reveals one."
     about += "\nAfter a bet, the verifier reveals its forcing secret, which shows whether the error was forced."
-    about += "\nIf it was, the other witness becomes the verifier's claim, and gets a new challenge window."
-    about += "\nA witness *stands* if its window ends without a refutation."
+    about += "\nIf the error was forced, the true witness, which was hidden until then, gets a new challenge window."
+    about += "\nThe verifier answers only for the witness that it presents as true."
+    about += "\nThat witness *stands* if its window ends without a refutation."
     about += "\n\nA task's *claimed final state* is the last checkpoint in its proof, which may still be disputed."
     lines = ["## Timeline kinds", "", about, "", "| kind | event | meaning |", "|---|---|---|"]
     for word, pallet, event in list_kinds():
@@ -319,7 +332,8 @@ def _shape(name: str, kind: Any) -> list[str]:
     about = inspect.cleandoc(cls.__doc__ or "")
     lines = [f"### {name}", "", *([about, ""] if about else [])]
     if not is_typeddict(cls):
-        return [*lines, *list_fields(cls)]
+        note = ["", SHAPE_NOTES[name]] if name in SHAPE_NOTES else []
+        return [*lines, *list_fields(cls), *note]
     fields = [
         f"`{field}`{'' if is_required(kind, field, field_type) else '?'}: {describe_type(field_type)}"
         for field, field_type in fields_of(kind).items()

@@ -262,9 +262,12 @@ class DisputeDetailJson(_DisputeJson):
     The parties bisect several Merkle trees in turn, the ``levels``: from a segment to one step, one tensor, and a few
     scalar operations. ``leaf`` is where they ended. A step ends by *packing* its results into the next state.
     The reasons ``wrong_pack`` and ``pack_confirmed`` mean that the dispute was decided there.
+    The reason ``halted`` means that the defender lost, because the chain could not execute the operations on the values
+    that the defender had posted.
 
     A report or profile makes several claims, such as one for each replay. ``part`` is the index of the disputed claim.
-    In a dispute of kind ``witness``, ``part`` is 1 if the verifier's pass of a segment is disputed. Otherwise it is 0.
+    A dispute of kind ``witness`` is about the witness itself (``part`` 0), or about the verifier's verdict that a
+    segment is correct (``part`` 1). In all other disputes, ``part`` is 0.
 
     The transaction fees of both sides' moves go from the dispute's bond to the treasury. They are in ``feesFromBond``,
     and not among the ``payments``."""

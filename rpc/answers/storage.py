@@ -12,7 +12,7 @@ from solvent.runtime.pallets.blobs import PlacementStatus
 class BlobQuotaJson(TypedDict):
     """A node's limits on uploads, in bytes.
 
-    - ``quota`` is the account's limit. ``used`` is what its open tasks and recent uploads take of that limit.
+    - ``quota`` is the account's limit. ``used`` is how much of it the account's open tasks and recent uploads fill.
     - ``capacity`` is the limit for all accounts together. ``room`` is what their open tasks and recent uploads leave
       free.
     - ``covered`` is how much of the planned upload (the parameter ``roots`` of `blobs_quota`) is already counted, and

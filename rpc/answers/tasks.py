@@ -56,7 +56,7 @@ class LeftOutJson(TypedDict):
     under the first reason that applies to it:
 
     - ``submitter``, ``role``: it submitted the task, or has had another role in it, such as solver.
-    - ``replaced``: it was already drawn for this proof, and lost that audit.
+    - ``replaced``: it was already drawn for this proof, and then declined or was removed from the audit.
     - ``allowlist``: the task is private, and does not list it.
     - ``price``, ``paused``: its ask is above the task's price limit, or is paused.
     - ``version``: it has not declared the runtime version that the task needs.
@@ -379,8 +379,8 @@ class TaskDetailJson(StoredTaskJson):
 
     - ``lineage`` lists up to 32 tasks that this one continues, nearest first. For earlier tasks, call `tasks_get`
       on the last task in that list.
-    - ``brought`` is the weights, if any, that were uploaded for the oldest task in ``lineage``, or for this task if
-      ``lineage`` is empty.
+    - ``brought`` describes the uploaded weights from which the training began, such as a pretrained model's. It is null
+      if there are none, or if the first task is too far back to be in ``lineage``.
     - ``assurance`` assumes honest verifiers, and a solver that can be slashed.
     - ``pool`` is who could have been drawn to audit the latest proof. It is null before a draw, or if the runtime did
       not record it.

@@ -43,12 +43,12 @@ def invalid(error: InvalidExtrinsic) -> RpcError:
 
 @TABLE.method("author_submitExtrinsic", extrinsic=HEX, senderKey=optional(HEX))
 def submit_extrinsic(node: NodeView, extrinsic: bytes, senderKey: bytes | None = None) -> HashJson:
-    """Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. The
-    node refuses a duplicate of an extrinsic that it has recently accepted.
+    """Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending.
     If several programs share an account, each should identify itself by a random `senderKey` of up to 32 bytes. With a
-    `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce. If a duplicate and its
-    original both have a `senderKey`, the error has `data.isRepeat`. That is true if your program sent the original, and
-    false if another program did."""
+    `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce.
+    The node refuses a duplicate of an extrinsic that it has recently accepted. If both were sent with a `senderKey`,
+    the error has the field `data.isRepeat`: true if your program sent the original, and false if another program did.
+    """
     if senderKey is not None and not 0 < len(senderKey) <= MAX_SENDER_KEY_BYTES:
         raise InvalidParameter("senderKey", f"expected 1 to {MAX_SENDER_KEY_BYTES} bytes, got {len(senderKey)}")
     try:

@@ -34,11 +34,11 @@ export interface MethodTypes {
    */
   "author_rotateKeysWithOwner": { params: [owner: string] | { owner: string }; result: Rotated };
   /**
-   * Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. The node
-   * refuses a duplicate of an extrinsic that it has recently accepted. If several programs share an account, each
-   * should identify itself by a random `senderKey` of up to 32 bytes. With a `senderKey`, the extrinsic never replaces
-   * a pending extrinsic that has the same nonce. If a duplicate and its original both have a `senderKey`, the error
-   * has `data.isRepeat`. That is true if your program sent the original, and false if another program did.
+   * Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. If
+   * several programs share an account, each should identify itself by a random `senderKey` of up to 32 bytes. With a
+   * `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce. The node refuses a
+   * duplicate of an extrinsic that it has recently accepted. If both were sent with a `senderKey`, the error has the
+   * field `data.isRepeat`: true if your program sent the original, and false if another program did.
    */
   "author_submitExtrinsic": { params: [extrinsic: string, senderKey?: string | null] | { extrinsic: string; senderKey?: string | null }; result: string };
   /**
@@ -1040,11 +1040,11 @@ export interface Audit { verifier: string; status: string; accepted: string; dea
 export interface Blob { root: string; size: string }
 
 /**
- * A node's limits on uploads, in bytes. - `quota` is the account's limit. `used` is what its open tasks and recent
- * uploads take of that limit. - `capacity` is the limit for all accounts together. `room` is what their open tasks and
- * recent uploads leave free. - `covered` is how much of the planned upload (the parameter `roots` of `blobs_quota`) is
- * already counted, and so needs no more quota or room. - `followsDisk` is true if the free disk space sets both
- * limits.
+ * A node's limits on uploads, in bytes. - `quota` is the account's limit. `used` is how much of it the account's open
+ * tasks and recent uploads fill. - `capacity` is the limit for all accounts together. `room` is what their open tasks
+ * and recent uploads leave free. - `covered` is how much of the planned upload (the parameter `roots` of
+ * `blobs_quota`) is already counted, and so needs no more quota or room. - `followsDisk` is true if the free disk
+ * space sets both limits.
  */
 export interface BlobQuota { quota: number; used: number; capacity: number; room: number; covered: number; followsDisk: boolean }
 
@@ -1155,10 +1155,12 @@ export interface DisputeCounts { total: number; open: number; challenger_won: nu
  * A dispute with its moves and payments. The parties bisect several Merkle trees in turn, the `levels`: from a segment
  * to one step, one tensor, and a few scalar operations. `leaf` is where they ended. A step ends by *packing* its
  * results into the next state. The reasons `wrong_pack` and `pack_confirmed` mean that the dispute was decided there.
- * A report or profile makes several claims, such as one for each replay. `part` is the index of the disputed claim. In
- * a dispute of kind `witness`, `part` is 1 if the verifier's pass of a segment is disputed. Otherwise it is 0. The
- * transaction fees of both sides' moves go from the dispute's bond to the treasury. They are in `feesFromBond`, and
- * not among the `payments`.
+ * The reason `halted` means that the defender lost, because the chain could not execute the operations on the values
+ * that the defender had posted. A report or profile makes several claims, such as one for each replay. `part` is the
+ * index of the disputed claim. A dispute of kind `witness` is about the witness itself (`part` 0), or about the
+ * verifier's verdict that a segment is correct (`part` 1). In all other disputes, `part` is 0. The transaction fees of
+ * both sides' moves go from the dispute's bond to the treasury. They are in `feesFromBond`, and not among the
+ * `payments`.
  * - `status`: open, challenger_won, defender_won; later releases may add values
  */
 export interface DisputeDetail { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; claim: Claim; moves: Array<Move>; levels: Array<Level>; leaf: Leaf | null; verdict: Verdict | null; payments: Array<Sum>; slashes: Array<Sum>; feesFromBond: string }
@@ -1365,13 +1367,13 @@ export interface Leaving { role: string; amount: string; free: number | null }
 /**
  * The number and stake of the verifiers that were excluded from a draw for one `reason`. Each verifier counts under
  * the first reason that applies to it: - `submitter`, `role`: it submitted the task, or has had another role in it,
- * such as solver. - `replaced`: it was already drawn for this proof, and lost that audit. - `allowlist`: the task is
- * private, and does not list it. - `price`, `paused`: its ask is above the task's price limit, or is paused. -
- * `version`: it has not declared the runtime version that the task needs. - `footprint`, `window`, `speed`: the task
- * needs more memory or disk, a longer challenge window, or a higher speed than it offers. - `private`: it takes no
- * private tasks. - `bond`, `stake_limit`: the job would lock more than its bond, or more than its limit for one job. -
- * `changed`: it changed its offer too late for this draw. - `busy`: it has too many jobs, or too little of its bond is
- * free.
+ * such as solver. - `replaced`: it was already drawn for this proof, and then declined or was removed from the audit.
+ * - `allowlist`: the task is private, and does not list it. - `price`, `paused`: its ask is above the task's price
+ * limit, or is paused. - `version`: it has not declared the runtime version that the task needs. - `footprint`,
+ * `window`, `speed`: the task needs more memory or disk, a longer challenge window, or a higher speed than it offers.
+ * - `private`: it takes no private tasks. - `bond`, `stake_limit`: the job would lock more than its bond, or more than
+ * its limit for one job. - `changed`: it changed its offer too late for this draw. - `busy`: it has too many jobs, or
+ * too little of its bond is free.
  * - `reason`: submitter, role, replaced, allowlist, price, paused, version, footprint, window, speed, private, bond,
  *   stake_limit, changed, busy; later releases may add values
  */
@@ -1860,16 +1862,17 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
 /**
  * A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its model.
  * These three lists need the index. The first fields are those of `TaskSummary`. - `lineage` lists up to 32 tasks that
- * this one continues, nearest first. For earlier tasks, call `tasks_get` on the last task in that list. - `brought` is
- * the weights, if any, that were uploaded for the oldest task in `lineage`, or for this task if `lineage` is empty. -
- * `assurance` assumes honest verifiers, and a solver that can be slashed. - `pool` is who could have been drawn to
- * audit the latest proof. It is null before a draw, or if the runtime did not record it. - `shortage` is set while the
- * proof waits for a pool that meets the `requirements`. - `rules` is the runtime version that the task's workers must
- * support. - `readers` is set if the task is private. Its workers are drawn from that allowlist. - `losses` is the
- * blob with the loss of every step, once the solver has attached it. Each loss is a little-endian f32, and an unknown
- * one has all bits set. - `silences` is the result of `tasks_silences`. Once the clock has advanced by 300,000 since
- * settlement, the chain prunes the `program`, `profile`, `requirements` and `proof`, which become null. A node with an
- * index still returns the `payments`.
+ * this one continues, nearest first. For earlier tasks, call `tasks_get` on the last task in that list. - `brought`
+ * describes the uploaded weights from which the training began, such as a pretrained model's. It is null if there are
+ * none, or if the first task is too far back to be in `lineage`. - `assurance` assumes honest verifiers, and a solver
+ * that can be slashed. - `pool` is who could have been drawn to audit the latest proof. It is null before a draw, or
+ * if the runtime did not record it. - `shortage` is set while the proof waits for a pool that meets the
+ * `requirements`. - `rules` is the runtime version that the task's workers must support. - `readers` is set if the
+ * task is private. Its workers are drawn from that allowlist. - `losses` is the blob with the loss of every step, once
+ * the solver has attached it. Each loss is a little-endian f32, and an unknown one has all bits set. - `silences` is
+ * the result of `tasks_silences`. Once the clock has advanced by 300,000 since settlement, the chain prunes the
+ * `program`, `profile`, `requirements` and `proof`, which become null. A node with an index still returns the
+ * `payments`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
