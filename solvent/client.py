@@ -314,8 +314,8 @@ class Client:
         :param pallet: The pallet's name, such as ``"balances"``.
         :param args: The call's argument record, such as ``balances.Transfer(to, amount)``.
         :param tip: An extra fee for priority in the pool, in units. The client adds a random amount below 10,000 units,
-            to tell equal calls apart. It adds nothing to a call that can be free, or that can use the space which
-            blocks reserve for urgent calls. A move in a dispute is an example.
+            to tell equal calls apart. The client leaves that amount out for calls that the chain may treat as free or
+            as urgent, such as a move in a dispute.
         :param anchor: Make the extrinsic valid only in descendants of this block. Use it if the call would be wrong on
             another fork. By default the extrinsic survives a reorganization.
         :returns: The submitted extrinsic, to pass to `wait`.
@@ -406,8 +406,8 @@ class Client:
         :param pallet: The pallet's name.
         :param args: The call's argument record.
         :param tip: An extra fee for priority in the pool, in units.
-        :param anchor: The anchor that you would pass to `submit`. It matters here because the node sees the signed
-            extrinsic.
+        :param anchor: The anchor that you would pass to `submit`. The node sees the signed extrinsic. Without the
+            anchor, the node could submit that extrinsic on another fork.
         :returns: The error with which the call would fail now. None if it would succeed, or if the node did not run it.
         :raises BadArgument: The seed, pallet or arguments are invalid.
         """

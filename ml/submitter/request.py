@@ -98,9 +98,9 @@ class Request:
             "those on which each verifier is checked.",
         ),
     )
-    """How many segments each verifier replays, besides the initialization. With ``assurance="full"``, the meaning
-    changes, since the verifiers divide all segments among them. Other workers, the whistleblowers, may then recheck
-    this many segments of each verifier."""
+    """How many segments each verifier replays, besides the initialization. With ``assurance="full"``, each
+    verifier replays a share of all segments instead. ``audits`` is then how many segments of each share may be
+    rechecked by other workers, the whistleblowers."""
 
     verifiers: int = field(
         default=1,

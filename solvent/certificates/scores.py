@@ -82,7 +82,7 @@ TEXTS_DATASET = "lm-eval generated texts"
 
 @dataclass(frozen=True)
 class Score:
-    """An evaluation that settled with a folder's weights.
+    """A settled evaluation of a folder's weights.
 
     :ivar certified: The chain, the evaluation's task, and the tasks that it took the weights from.
     :ivar scorer: ``classification``, ``regression`` or ``tokens``.

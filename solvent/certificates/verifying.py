@@ -110,7 +110,7 @@ class Verified:
         Paths that you accepted with ``allow`` are listed too.
     :ivar harmless: The other paths that the task did not record, such as the model card and the licence.
     :ivar missing: The files of the tokenizer or processor that the task recorded and the folder lacks.
-    :ivar scores: The evaluations that settled with these weights. Each shows only the result of the program that its
+    :ivar scores: The settled evaluations of these weights. Each shows only the result of the program that its
         submitter chose.
     """
 
