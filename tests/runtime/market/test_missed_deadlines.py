@@ -46,7 +46,7 @@ def table() -> Iterator[str]:
     yield "|---|---|---|---|"
     for one in (*DUTIES, *DEFENCES):
         parameter = str(one.blocks(names))
-        time = " and ".join(filter(None, (parameter, one.besides)))
+        time = ", plus time for ".join(filter(None, (parameter, one.besides)))
         lost = one.parts(names.market) if isinstance(one, tasks.Duty) else one.stake
         yield f"| {one.who} | {one.deed} | {time} | {'its fee' if lost == PARTS else lost} |"
 
