@@ -19,14 +19,14 @@ class Rule(Enum):
     NAMED = "reuse", "repeats a training under its `name`, from other initial weights"
     RESTARTED = (
         "reuse",
-        "may be a restart, as defined above, and only its random layers differ or the result was never loaded",
+        "may be a restart, and either only its random layers differ, or the earlier result was never loaded",
     )
     OTHER_WEIGHTS = "ask", "may be a restart, but other weights differ too and the result was loaded before"
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
     OTHER_COMPILER = "replay", "may repeat a training that another release of Solvent or PyTorch compiled"
     UNDECIDED = (
         "ask",
-        "may repeat a training, but a replay could not tell, and you have not confirmed it",
+        "may repeat a training, but comparing the two programs was inconclusive, and you have not confirmed the repeat",
     )
     NAME_TAKEN = "ask", "has the `name` of another training"
     UNPAID = (
