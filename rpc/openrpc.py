@@ -264,12 +264,16 @@ SHAPE_NOTES = {
         "The chain checks `pool_stake` before it draws a solver, and again before it draws the verifiers for\n"
         "that solver's proof."
     ),
-    "TaskSpec": (
-        "If `audits` is 3, for example, each verifier replays 3 random segments. In a full audit, it replays\n"
-        "all the segments in its share, and whistleblowers recheck 3 of those."
-    ),
 }
 """Name of a runtime record -> a paragraph that follows the list of its fields."""
+
+SHAPE_INTRODUCTIONS = {
+    "TaskSpec": (
+        "The field `audits` is a number of segments. If it is 3, each verifier replays 3 random segments. In a full\n"
+        "audit, a verifier replays all the segments in its share, and whistleblowers recheck a sample of 3 of those."
+    ),
+}
+"""Name of a runtime record -> a paragraph that precedes the list of its fields."""
 
 
 def render_markdown(table: MethodTable) -> str:
@@ -311,9 +315,11 @@ def _timeline_kinds() -> list[str]:
     about += "\n\nA verifier replays a segment of a tolerant task several times: once exactly, and then with noise."
     about += "\n\nA verifier that passes an audit commits to two witnesses, one true and one false, and reveals one."
     about += "\nAfter a bet, the verifier reveals its forcing secret, which shows whether the error was forced."
-    about += "\nIf the error was forced, the true witness, which was hidden until then, gets a new challenge window."
-    about += "\nThe verifier answers only for the witness that it presents as true."
-    about += "\nThat witness *stands* if its window ends without a refutation."
+    about += "\nWithout a forced error, the verifier claims that the witness it first revealed is true."
+    about += "\nWith a forced error, it claims that the other is true, and that witness gets a new challenge window."
+    about += "\nOnly the claimed witness can be disputed. It *stands* if its window ends without a refutation."
+    about += "\n\nWhen a proof is voided, the field `slashed` is what its solver lost."
+    about += "\nOther fields give the parts of that slash that went to challengers, verifiers and the treasury."
     about += "\n\nA task's *claimed final state* is the last checkpoint in its proof, which may still be disputed."
     lines = ["## Timeline kinds", "", about, "", "| kind | event | meaning |", "|---|---|---|"]
     for word, pallet, event in list_kinds():
@@ -333,7 +339,8 @@ def _shape(name: str, kind: Any) -> list[str]:
     lines = [f"### {name}", "", *([about, ""] if about else [])]
     if not is_typeddict(cls):
         note = ["", SHAPE_NOTES[name]] if name in SHAPE_NOTES else []
-        return [*lines, *list_fields(cls), *note]
+        introduction = [SHAPE_INTRODUCTIONS[name], ""] if name in SHAPE_INTRODUCTIONS else []
+        return [*lines, *introduction, *list_fields(cls), *note]
     fields = [
         f"`{field}`{'' if is_required(kind, field, field_type) else '?'}: {describe_type(field_type)}"
         for field, field_type in fields_of(kind).items()

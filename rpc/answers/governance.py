@@ -89,7 +89,7 @@ class ReferendumJson(TypedDict):
     - ``threshold`` is ``majority`` for a simple majority. With ``approve``, a lower turnout needs a larger majority to
       pass. With ``object``, a lower turnout needs a larger majority to reject.
     - ``ayes`` and ``nays`` are votes in units, weighted by conviction: a voter's choice of how long to lock its tokens.
-    - ``turnout`` is the tokens behind those votes, out of ``electorate``.
+    - ``turnout`` is the tokens behind those votes, and ``electorate`` is all tokens that exist.
     - ``share`` is the ayes' share of the votes, and ``needed`` the share that passes at this turnout. Both are in parts
       per 10^9.
     - ``carried`` is whether the referendum passed, or would pass now.
@@ -205,7 +205,7 @@ class IncomeSpanJson(TypedDict):
 class GovernanceJson(TypedDict):
     """The status of governance. Heights refer to the ``clock``, whose blocks take ``blockMilliseconds`` each.
     ``isPossible`` is false if the runtime version has no governance. ``nextLaunch`` is when the next public proposal
-    becomes a referendum."""
+    becomes a referendum. ``electorate`` is the amount of all tokens that exist."""
 
     isPossible: bool
     clock: AmountJson

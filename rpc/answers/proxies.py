@@ -13,7 +13,7 @@ class ProxyJson(TypedDict):
 
     - ``spent`` has left the account, less what a worker has earned since.
     - ``atRisk`` is in stakes, bonds and escrows.
-    - ``feeReserve`` is kept for the transaction fees of running jobs. It is 0 where a job's locked bond pays them.
+    - ``feeReserve`` is kept for the transaction fees of running jobs. It is 0 except on runtime version 4.
     - ``left`` is the rest.
     """
 

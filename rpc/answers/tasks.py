@@ -89,9 +89,11 @@ class VerifierPoolJson(TypedDict):
 class DrawnPoolJson(TypedDict):
     """The worst pool from which a proof's verifiers were drawn: the one with the lowest share of all verifiers' stake.
 
-    ``required`` is the stake that the task asked the pool to have. If ``waited_out`` is true, a draw went ahead with
-    less, because the wait had ended or verifiers' leases had lapsed. Once the task has settled, ``replaced`` is how
-    many drawn verifiers declined, fell silent, missed a deadline or were refuted.
+    ``required`` is the stake that the task asked the pool to have. A draw waits a limited time for that much stake.
+    If ``waited_out`` is true, a draw went ahead with less, because that time ran out or verifiers' leases had lapsed.
+
+    Once the task has settled, ``replaced`` is how many drawn verifiers declined, fell silent, missed a deadline or were
+    refuted.
     """
 
     attempt: AmountJson
@@ -362,7 +364,8 @@ class SilenceJson(TypedDict):
       before it has accepted, in a task's last attempt, and during a demand.
 
     ``secondsLeft`` estimates the time to ``until`` from the rate of the latest blocks. If the node lacks those blocks,
-    it assumes one block a slot. The value is 0 while a replacement waits for the chain's next check.
+    it assumes one block a slot. The estimate is 0 once the clock reaches ``until``, though the chain may replace the
+    worker a little later.
     """
 
     account: AccountJson

@@ -348,8 +348,9 @@ export interface MethodTypes {
    * List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
    * The list also has fees that the account paid. Totals count them as fees, not as slashes. For compatibility with
    * older clients, every fee has the `role` `storage`. The real purpose is in `feeFor`: `storage` (holders' pay),
-   * `bets` (on witnesses) or `duties`. Duties are calls that the chain requires of a worker. A duty's transaction fee
-   * is listed only if it was prepaid, deferred to the job's end, or taken from a bond.
+   * `bets` (on witnesses) or `duties`. Duties are calls that the chain requires of a worker. The list omits
+   * transaction fees that were paid in the usual way, at once and from the free balance. So `duties` has only the fees
+   * that were paid in advance, at the job's end, or from a bond.
    */
   "workers_earnings": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfEarning };
   /** Return an account's record in each worker role, and its unbonding funds. */
@@ -1173,9 +1174,10 @@ export interface DisputeSummary { dispute: number; task: string; attempt: number
 
 /**
  * The worst pool from which a proof's verifiers were drawn: the one with the lowest share of all verifiers' stake.
- * `required` is the stake that the task asked the pool to have. If `waited_out` is true, a draw went ahead with less,
- * because the wait had ended or verifiers' leases had lapsed. Once the task has settled, `replaced` is how many drawn
- * verifiers declined, fell silent, missed a deadline or were refuted.
+ * `required` is the stake that the task asked the pool to have. A draw waits a limited time for that much stake. If
+ * `waited_out` is true, a draw went ahead with less, because that time ran out or verifiers' leases had lapsed. Once
+ * the task has settled, `replaced` is how many drawn verifiers declined, fell silent, missed a deadline or were
+ * refuted.
  */
 export interface DrawnPool { attempt: string; pool: VerifierPool; required: string; waited_out: boolean; replaced: string }
 
@@ -1286,6 +1288,7 @@ export interface Gameplace { level: string; width: number; height: number; index
 /**
  * The status of governance. Heights refer to the `clock`, whose blocks take `blockMilliseconds` each. `isPossible` is
  * false if the runtime version has no governance. `nextLaunch` is when the next public proposal becomes a referendum.
+ * `electorate` is the amount of all tokens that exist.
  */
 export interface Governance { isPossible: boolean; clock: string; blockMilliseconds: number; nextLaunch: string; electorate: string; proposals: number; running: Array<number>; referenda: number }
 
@@ -1657,7 +1660,7 @@ export interface Proposal { number: number; decision: Decision; deposit: string;
  * A key that signs an account's calls of one `kind`, `worker` or `submitter`. `cap` is the most that the account can
  * lose through the key. It has four parts: - `spent` has left the account, less what a worker has earned since. -
  * `atRisk` is in stakes, bonds and escrows. - `feeReserve` is kept for the transaction fees of running jobs. It is 0
- * where a job's locked bond pays them. - `left` is the rest.
+ * except on runtime version 4. - `left` is the rest.
  */
 export interface Proxy { key: string; kind: string; cap: string; spent: string; atRisk: string; feeReserve: string; left: string }
 
@@ -1680,9 +1683,9 @@ export interface Record { name: string; fields: Array<Field>; docs: string; enco
  * A referendum. Voting closes at clock height `end`, and the decision is enacted at `effective`. - `threshold` is
  * `majority` for a simple majority. With `approve`, a lower turnout needs a larger majority to pass. With `object`, a
  * lower turnout needs a larger majority to reject. - `ayes` and `nays` are votes in units, weighted by conviction: a
- * voter's choice of how long to lock its tokens. - `turnout` is the tokens behind those votes, out of `electorate`. -
- * `share` is the ayes' share of the votes, and `needed` the share that passes at this turnout. Both are in parts per
- * 10^9. - `carried` is whether the referendum passed, or would pass now.
+ * voter's choice of how long to lock its tokens. - `turnout` is the tokens behind those votes, and `electorate` is all
+ * tokens that exist. - `share` is the ayes' share of the votes, and `needed` the share that passes at this turnout.
+ * Both are in parts per 10^9. - `carried` is whether the referendum passed, or would pass now.
  * - `status`: voting, passed, rejected, enacted, failed, cancelled; later releases may add values
  */
 export interface Referendum { number: number; decision: Decision; status: string; threshold: "approve" | "majority" | "object"; origin: "public" | "council"; begun: string; end: string; effective: string; ayes: string; nays: string; turnout: string; electorate: string; share: number; needed: number; carried: boolean }
@@ -1775,8 +1778,8 @@ export interface SignedBlock { block: BlockBody; justifications: Array<Array<str
  * returns first, or if no other worker qualifies by then. - `no_other`: no other worker qualifies now. `until` is the
  * job's deadline. - `deadline`: the worker is not replaced early, and `until` is the job's deadline. This holds, for
  * example, before it has accepted, in a task's last attempt, and during a demand. `secondsLeft` estimates the time to
- * `until` from the rate of the latest blocks. If the node lacks those blocks, it assumes one block a slot. The value
- * is 0 while a replacement waits for the chain's next check.
+ * `until` from the rate of the latest blocks. If the node lacks those blocks, it assumes one block a slot. The
+ * estimate is 0 once the clock reaches `until`, though the chain may replace the worker a little later.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Silence { account: string; role: string; since: Moment; outlook: "replacement" | "no_other" | "deadline"; until: string; secondsLeft: number }
