@@ -50,8 +50,8 @@ class LightClient:
     It remembers the latest finalized block, and never returns to an earlier one.
 
     Validators that have withdrawn their stake can sign another history at no cost (a long-range attack; see
-    docs/guides/clients.md). So pass ``checkpoint`` or ``trusted`` if the network is older than the unbonding period
-    minus two eras.
+    docs/guides/clients.md). So pass ``checkpoint`` or ``trusted`` unless the network is very young: on ``testnet``,
+    under 2.6 hours old. docs/reference/nodes.md#warp-sync says how that age follows from the unbonding period.
 
     :param client: The connection to a node, which need not be trusted.
     :param genesis_hash: The network's genesis hash, from a trusted source.

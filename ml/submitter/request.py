@@ -98,9 +98,9 @@ class Request:
             "those on which each verifier is checked.",
         ),
     )
-    """How many segments each verifier replays, besides the initialization. With ``assurance="full"``, each
-    verifier replays a share of all segments instead. ``audits`` is then how many segments of each share may be
-    rechecked by other workers, the whistleblowers."""
+    """How many segments each verifier replays, besides the initialization. With ``assurance="full"``, the verifiers
+    divide all segments among themselves instead. This number then sets how many of each verifier's
+    segments other workers may recheck."""
 
     verifiers: int = field(
         default=1,

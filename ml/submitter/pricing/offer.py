@@ -63,8 +63,8 @@ class Offer(NamedTuple):
 
     @property
     def guarantee(self) -> Guarantee:
-        """What `assurance` rests on. The chain picks a task's workers at random. This records which verifiers it could
-        pick, and what the task requires of its workers, such as a minimum total stake of those verifiers."""
+        """What `assurance` rests on: the verifiers that the chain could pick for the task, and the task's requirements.
+        For example, a task may require that these verifiers together have a minimum stake."""
         return cast(Guarantee, self.needs.guarantee)
 
 
