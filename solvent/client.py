@@ -230,7 +230,10 @@ class Client:
         return None if answer is None else bytes_of_hex(answer)
 
     def genesis_hash(self) -> bytes:
-        """Return the chain's genesis hash. Raises `BadAnswer` if the node's ``specVersion`` is not this client's."""
+        """Return the chain's genesis hash.
+
+        :raises BadAnswer: The node and this client use different versions of the calls' encoding (``specVersion``).
+        """
         if self._genesis_hash is None:
             hash_, version = self.batch([("chain_getBlockHash", [0]), ("state_getRuntimeVersion", [])])
             if version["specVersion"] != system.SPEC_VERSION:
@@ -406,8 +409,8 @@ class Client:
         :param pallet: The pallet's name.
         :param args: The call's argument record.
         :param tip: An extra fee for priority in the pool, in units.
-        :param anchor: The anchor that you would pass to `submit`. The node sees the signed extrinsic. Without the
-            anchor, the node could submit that extrinsic on another fork.
+        :param anchor: The anchor that you would pass to `submit`. A dry run sends the signed extrinsic, so a dishonest
+            node could submit it. The anchor keeps the node from doing that on another fork.
         :returns: The error with which the call would fail now. None if it would succeed, or if the node did not run it.
         :raises BadArgument: The seed, pallet or arguments are invalid.
         """

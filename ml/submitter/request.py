@@ -99,8 +99,8 @@ class Request:
         ),
     )
     """How many segments each verifier replays, besides the initialization. With ``assurance="full"``, the verifiers
-    divide all segments among themselves instead. This number then sets how many of each verifier's
-    segments other workers may recheck."""
+    divide all segments among themselves instead. Workers that check the verifiers (whistleblowers) may then recheck
+    ``audits`` segments of each verifier."""
 
     verifiers: int = field(
         default=1,
