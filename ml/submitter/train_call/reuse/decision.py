@@ -26,7 +26,7 @@ class Rule(Enum):
     OTHER_COMPILER = "replay", "may repeat a training that another release of Solvent or PyTorch compiled"
     UNDECIDED = (
         "ask",
-        "may repeat a training, but comparing the two programs was inconclusive, and you have not confirmed the repeat",
+        "may repeat a training, but a replay was inconclusive, and you did not pass the earlier task's id as `name`",
     )
     NAME_TAKEN = "ask", "has the `name` of another training"
     UNPAID = (
