@@ -52,8 +52,9 @@ and gives a *verdict*: pass or fail.
 false witness: a *forced error*.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false.
   Finding a forced error wins a *jackpot* from an account called the *pot*.
-- The *replay's price* is the verifier's fee for the audited segments that have at least two training steps. \
-In a [full audit](../guides/assurance.md), only a sample of those segments counts.
+- The *replay's price* is the verifier's fee for the segments that its witness covers. \
+A witness covers only segments of at least two training steps.
+  In a [full audit](../guides/assurance.md), the price counts only a sample of those segments.
 - A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
 Its *noise profile* measures its rounding noise before training.
 - A *placement* is a set of a task's files that paid *holders* store. \
@@ -172,7 +173,7 @@ ROWS = (
     Row("market.maximum_attempts", "solvers that a task tries before it fails", NUMBER),
     Row("market.maximum_segments", "most segments of a task", NUMBER),
     Row("market.maximum_verifiers", "most verifiers of a task", NUMBER),
-    Row("market.maximum_tolerance", "largest `--tau-max` of a tolerant task", RATIO),
+    Row("market.maximum_tolerance", "largest tolerance that a task may ask for (`--tau-max`)", RATIO),
     Row("market.noise_replays", "replays with rounding noise, for each audited segment of a tolerant task", NUMBER),
     Row("market.profile_limit", "share of its tolerance that a task's measured noise may use", PERCENT),
     Row("market.minimum_training_blocks", "shortest training deadline"),
