@@ -186,7 +186,9 @@ def _is_open(client: Client, task_id: bytes) -> bool:
 def is_audited_by(client: Client, task_id: bytes, leavers: Collection[bytes]) -> bool:
     """Return whether one of these workers audits a task.
 
-    Such a worker keeps its keys until the audit ends, or it loses its stake. The audited states are already stored.
+    A rotation should wait for such a worker. Left out of it, the worker could neither demand a state nor decrypt one
+    under the new key, and so might miss its verdict and lose its fee. Its stake is not at risk from that: the chain
+    waives fines after a rotation, and the worker keeps the old keys to defend what it has already claimed.
     """
     locks = (client.read(workers.LOCKS, (account, task_id)) for account in leavers)
     return any(lock is not None and lock.role == workers.VERIFIER for lock in locks)
