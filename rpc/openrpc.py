@@ -250,30 +250,9 @@ SHAPES = """These are the objects that methods return. A field with `?` is optio
 
 An amount is in *units*: 1 SOLV is 10^9 units. A ratio in *parts per 10^9* is an integer: 250000000 is 25 %.
 
-A *Merkle-sum root* describes a tree whose leaves are a program's nodes. It has two fields: `hash` is the Merkle root,
-and `gas` is the sum of the nodes' scalar operations. This `gas` counts single operations, not thousands.
-
 A program numbers its *values*: the tensors that it reads or computes. An integer field `value` is such a number.
 
-The payment role `audit_repaid` is a verifier's pay for auditing a proof that was voided.
-
 A `dtype` is `f32`, `i32`, `u32` or `u8`. An `op`, `operator` or `opcode` is a name from `runtime/vm/`."""
-
-SHAPE_NOTES = {
-    "Requirements": (
-        "The chain checks `pool_stake` before it draws a solver, and again before it draws the verifiers for\n"
-        "that solver's proof."
-    ),
-}
-"""Name of a runtime record -> a paragraph that follows the list of its fields."""
-
-SHAPE_INTRODUCTIONS = {
-    "TaskSpec": (
-        "The field `audits` is a number of segments. If it is 3, each verifier replays 3 random segments. In a full\n"
-        "audit, a verifier replays all the segments in its share, and whistleblowers recheck a sample of 3 of those."
-    ),
-}
-"""Name of a runtime record -> a paragraph that precedes the list of its fields."""
 
 
 def render_markdown(table: MethodTable) -> str:
@@ -310,17 +289,7 @@ def _task_statuses() -> list[str]:
 
 def _timeline_kinds() -> list[str]:
     about = "The `kind` of a [TimelineEntry](#timelineentry) names its event. Later releases may add kinds."
-    about += "\nNames such as `deadline` are the event's `fields`. The fields `urls` and `readers` are counts."
-    about += "\nA *state* is a checkpoint, and a *lock* is the part of a bond that one job locks."
-    about += "\n\nA verifier replays a segment of a tolerant task several times: once exactly, and then with noise."
-    about += "\n\nA verifier that passes an audit commits to two witnesses, one true and one false, and reveals one."
-    about += "\nAfter a bet, the verifier reveals its forcing secret, which shows whether the error was forced."
-    about += "\nWithout a forced error, the verifier claims that the witness it first revealed is true."
-    about += "\nWith a forced error, it claims that the other is true, and that witness gets a new challenge window."
-    about += "\nOnly the claimed witness can be disputed. It *stands* if its window ends without a refutation."
-    about += "\n\nWhen a proof is voided, the field `slashed` is what its solver lost."
-    about += "\nOther fields give the parts of that slash that went to challengers, verifiers and the treasury."
-    about += "\n\nA task's *claimed final state* is the last checkpoint in its proof, which may still be disputed."
+    about += "\nNames such as `deadline` are the event's `fields`."
     lines = ["## Timeline kinds", "", about, "", "| kind | event | meaning |", "|---|---|---|"]
     for word, pallet, event in list_kinds():
         summary = inspect.cleandoc(event.__doc__ or "").split("\n\n")[0].replace("\n", " ")
@@ -338,9 +307,7 @@ def _shape(name: str, kind: Any) -> list[str]:
     about = inspect.cleandoc(cls.__doc__ or "")
     lines = [f"### {name}", "", *([about, ""] if about else [])]
     if not is_typeddict(cls):
-        note = ["", SHAPE_NOTES[name]] if name in SHAPE_NOTES else []
-        introduction = [SHAPE_INTRODUCTIONS[name], ""] if name in SHAPE_INTRODUCTIONS else []
-        return [*lines, *introduction, *list_fields(cls), *note]
+        return [*lines, *list_fields(cls)]
     fields = [
         f"`{field}`{'' if is_required(kind, field, field_type) else '?'}: {describe_type(field_type)}"
         for field, field_type in fields_of(kind).items()

@@ -249,7 +249,7 @@ class LeafJson(TypedDict):
 
 
 class SumJson(TypedDict):
-    """A payment or slash at the end of a dispute."""
+    """A payment or slash at the end of a dispute. See `Payment` for roles such as ``audit_repaid``."""
 
     account: AccountJson
     role: Annotated[str, Word(PaymentRole, ("bond",))]
@@ -264,6 +264,8 @@ class DisputeDetailJson(_DisputeJson):
     The reasons ``wrong_pack`` and ``pack_confirmed`` mean that the dispute was decided there.
     The reason ``halted`` means that the defender lost, because the chain could not execute the operations on the values
     that the defender had posted.
+
+    A dispute of kind ``magnitude`` is about the size that a tolerant task's solver claims for a segment's update.
 
     A report or profile makes several claims, such as one for each replay. ``part`` is the index of the disputed claim.
     A dispute of kind ``witness`` is about the witness itself (``part`` 0), or about the verifier's verdict that a

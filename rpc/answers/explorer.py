@@ -193,7 +193,7 @@ class WorkerStandingJson(TypedDict):
 
 
 class EarningJson(TypedDict):
-    """A payment to a worker, a slash, or a fee."""
+    """A payment to a worker, a slash, or a fee. See `Payment` for roles such as ``audit_repaid``."""
 
     block: HeightJson
     time: TimeJson

@@ -125,7 +125,7 @@ def list_earnings(node: NodeView, account: bytes, limit: int | None, cursor: byt
     older clients, every fee has the ``role`` ``storage``. The real purpose is in ``feeFor``: ``storage`` (holders'
     pay), ``bets`` (on witnesses) or ``duties``. Duties are calls that the chain requires of a worker. The list omits
     transaction fees that were paid in the usual way, at once and from the free balance. So ``duties`` has only the fees
-    that were paid in advance, at the job's end, or from a bond."""
+    that were prepaid, those that were deferred to the job's end, and those that were taken from a bond."""
     indexes = require_index(node)
 
     def show(key: bytes, _: bytes) -> EarningJson:

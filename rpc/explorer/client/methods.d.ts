@@ -350,7 +350,7 @@ export interface MethodTypes {
    * older clients, every fee has the `role` `storage`. The real purpose is in `feeFor`: `storage` (holders' pay),
    * `bets` (on witnesses) or `duties`. Duties are calls that the chain requires of a worker. The list omits
    * transaction fees that were paid in the usual way, at once and from the free balance. So `duties` has only the fees
-   * that were paid in advance, at the job's end, or from a bond.
+   * that were prepaid, those that were deferred to the job's end, and those that were taken from a bond.
    */
   "workers_earnings": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfEarning };
   /** Return an account's record in each worker role, and its unbonding funds. */
@@ -1157,11 +1157,11 @@ export interface DisputeCounts { total: number; open: number; challenger_won: nu
  * to one step, one tensor, and a few scalar operations. `leaf` is where they ended. A step ends by *packing* its
  * results into the next state. The reasons `wrong_pack` and `pack_confirmed` mean that the dispute was decided there.
  * The reason `halted` means that the defender lost, because the chain could not execute the operations on the values
- * that the defender had posted. A report or profile makes several claims, such as one for each replay. `part` is the
- * index of the disputed claim. A dispute of kind `witness` is about the witness itself (`part` 0), or about the
- * verifier's verdict that a segment is correct (`part` 1). In all other disputes, `part` is 0. The transaction fees of
- * both sides' moves go from the dispute's bond to the treasury. They are in `feesFromBond`, and not among the
- * `payments`.
+ * that the defender had posted. A dispute of kind `magnitude` is about the size that a tolerant task's solver claims
+ * for a segment's update. A report or profile makes several claims, such as one for each replay. `part` is the index
+ * of the disputed claim. A dispute of kind `witness` is about the witness itself (`part` 0), or about the verifier's
+ * verdict that a segment is correct (`part` 1). In all other disputes, `part` is 0. The transaction fees of both
+ * sides' moves go from the dispute's bond to the treasury. They are in `feesFromBond`, and not among the `payments`.
  * - `status`: open, challenger_won, defender_won; later releases may add values
  */
 export interface DisputeDetail { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; claim: Claim; moves: Array<Move>; levels: Array<Level>; leaf: Leaf | null; verdict: Verdict | null; payments: Array<Sum>; slashes: Array<Sum>; feesFromBond: string }
@@ -1198,7 +1198,7 @@ export interface DueBlocks { due: number; authored: number }
 export interface DuePart { payment: number; height: string; to: string; amount: string; purpose: string; missed: number }
 
 /**
- * A payment to a worker, a slash, or a fee.
+ * A payment to a worker, a slash, or a fee. See `Payment` for roles such as `audit_repaid`.
  * - `role`: solver, verifier, treasury, jackpot, listing, refund, challenger, whistleblower, audit_repaid, holder,
  *   defender, storage; later releases may add values
  */
@@ -1221,10 +1221,10 @@ export interface ErrorDocs { name: string; docs: string }
 /**
  * A task's fees, stakes and deadlines at its price limit. Amounts are in units, and gas in thousands of scalar
  * operations.
- * - `program_gas`: The Merkle-sum root over the training program's nodes, as `hash` and `gas`. Here `gas` is the
- *   number of scalar operations of one step.
- * - `init_gas`: The Merkle-sum root over the nodes of the init program, which builds the first checkpoint. Its `gas`
- *   is 0 if there is no such program.
+ * - `program_gas`: The training program's cost, in two fields. Here `gas` counts the single scalar operations of one
+ *   step, not thousands. `hash` is the root of a Merkle tree over the program's nodes and their costs.
+ * - `init_gas`: The same two fields for the init program, which builds the first checkpoint. Its `gas` is 0 if there
+ *   is no such program.
  * - `noise_operations`: The scalar operations of the perturbed replays of one audited step; 0 in exact mode.
  * - `distance_operations`: The scalar operations of comparing a segment's end states; 0 in exact mode.
  * - `gas`: The solver's gas: the initialisation and all training steps.
@@ -1239,13 +1239,13 @@ export interface ErrorDocs { name: string; docs: string }
  * - `escrow`: The amount that is held from the submitter's balance. It covers all fees and, if the task asks for a
  *   longer challenge window, the workers' pay for that time.
  * - `solver_lock`: The solver's stake.
- * - `verifier_lock`: A verifier's full stake. If the search for verifiers takes long, the chain also draws those that
- *   cannot lock this much.
+ * - `verifier_lock`: The stake that a verifier normally locks. If the search for verifiers takes long, the chain also
+ *   draws verifiers that can lock only a part of it.
  * - `training_blocks`: The least time that a solver gets to train and to upload its checkpoints, whatever the spec
  *   says.
  * - `verdict_blocks`: A verifier's time to fetch its states, replay its segments and give its verdict.
- * - `challenge_blocks`: The length of the challenge window. It is longer for an exact proof that no verifier has
- *   passed.
+ * - `challenge_blocks`: The length of the challenge window. The chain adds time to this if the task is exact and no
+ *   verifier has passed its proof.
  * - `profile_blocks`: How long the profile can be disputed; 0 in exact mode.
  * - `assurance`: What the price buys.
  * - `audit`: Who could be drawn now to audit the task; null once it is submitted, and on a runtime that cannot tell.
@@ -1706,8 +1706,9 @@ export interface Report { verifier: string; segment: number; passed: boolean; te
 
 /**
  * What a submitter requires of a task's workers, so that its estimate holds (`tasks.options`).
- * - `pool_stake`: The least stake that the task's pool, the verifiers that could be drawn for it, must have. While the
- *   pool has less, no solver is drawn, and a proof waits for its verifiers for a limited time (`proofs.pools`).
+ * - `pool_stake`: The least stake that the task's pool, the verifiers that could be drawn for it, must have. The chain
+ *   draws no solver while the pool has less. Once the solver has posted its proof, the chain checks again, and a
+ *   shortage then delays the draw of verifiers for a limited time (`proofs.pools`).
  * - `slashable`: Whether the submitter requires a solver that has declared runtime version 4 or later. Older solvers
  *   are not slashed for every checkpoint that they withhold.
  */
@@ -1763,8 +1764,9 @@ export interface Segment { segment: number; firstStep: number; steps: number; st
  * A proof's wait for a pool with enough stake.
  * - `attempt`: The task's attempt (`Task.attempt`), which tells its successive proofs apart.
  * - `until`: The clock height at which draws go ahead in any case.
- * - `stake`: The units of stake that counted at the last check.
- * - `wanted`: The units of stake that end the wait.
+ * - `stake`: The pool's stake when the chain last checked it, in units. It includes verifiers that were replaced, or
+ *   that have had another role in the task.
+ * - `wanted`: The wait ends when `stake` reaches this amount.
  * - `is_waiting`: Whether the wait went on after the last check.
  */
 export interface Shortage { attempt: string; until: string; stake: string; wanted: string; is_waiting: boolean }
@@ -1839,7 +1841,7 @@ export interface StoredBlock { number: string; hash: string; parentHash: string;
 export interface StoredExtrinsic { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; proxyFor: string | null; length: number; block: string; blockHash: string; index: number; time: number | null; finalized: boolean }
 
 /**
- * A payment or slash at the end of a dispute.
+ * A payment or slash at the end of a dispute. See `Payment` for roles such as `audit_repaid`.
  * - `role`: solver, verifier, treasury, jackpot, listing, refund, challenger, whistleblower, audit_repaid, bond; later
  *   releases may add values
  */
@@ -1907,8 +1909,8 @@ export interface TaskDetail { task: string; name: string | null; kind: "training
  *   mode.
  * - `tau_max`: The tolerance: how far a segment may end from its exact replay, in parts per billion of how far the
  *   segment moved the state. It is 0 in exact mode.
- * - `audits`: How many segments are drawn for each verifier, besides the initialisation. In a full audit, a verifier
- *   replays its whole share of the segments, and is itself checked on a sample of this many.
+ * - `audits`: The number of random segments that each verifier replays, besides the initialisation. In a full audit, a
+ *   verifier replays all the segments in its share, and this is how many of them whistleblowers recheck.
  * - `verifiers`: The number of verifiers that audit a proof.
  * - `price_limit`: The most that is paid per gas, in units.
  * - `training_blocks`: The solver's time from accepting the task to registering its proof. If the estimate's

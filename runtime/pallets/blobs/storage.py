@@ -255,8 +255,8 @@ class Placed(Record):
 
 @PALLET.event
 class PlacementFailed(Record):
-    """Too few holders signed, even in a second committee. Or validators were asked to store a demanded state, and
-    reported that they did not get it."""
+    """Too few holders signed, even in a second committee. Or the validators, who store a demanded checkpoint as a last
+    resort, reported that they could not fetch it."""
 
     placement: Hash
     """The placement's id."""

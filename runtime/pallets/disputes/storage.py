@@ -300,7 +300,7 @@ class CommitmentEnded(Record):
 
 @PALLET.event
 class StateDemanded(Record):
-    """A state was demanded of a solver."""
+    """A checkpoint was demanded of a solver."""
 
     task: Hash
     """The task's id."""
@@ -316,7 +316,7 @@ class StateDemanded(Record):
 
 @PALLET.event
 class StateDelivered(Record):
-    """A committee has signed for a demanded state."""
+    """A committee has signed receipts for a demanded checkpoint, which now counts as available."""
 
     task: Hash
     """The task's id."""
@@ -328,8 +328,8 @@ class StateDelivered(Record):
 
 @PALLET.event
 class StateRejected(Record):
-    """A reader of a private task proved that the solver delivered a wrong encrypted state. The solver has lost to that
-    reader."""
+    """A reader of a private task proved that the solver delivered a wrong encrypted checkpoint. The solver has lost to
+    that reader."""
 
     task: Hash
     """The task's id."""
@@ -343,7 +343,7 @@ class StateRejected(Record):
 
 @PALLET.event
 class StateWithheld(Record):
-    """The solver did not answer a demand, or did not serve the state: the proof will be void."""
+    """The solver did not answer a demand, or did not serve the checkpoint: the proof will be void."""
 
     task: Hash
     """The task's id."""

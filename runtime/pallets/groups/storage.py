@@ -146,8 +146,8 @@ class Disbanded(Record):
 
 @PALLET.event
 class ReadersChosen(Record):
-    """A private task was submitted. ``readers`` accounts besides its submitter can read it. If ``group`` is set, they
-    are all from that group."""
+    """A private task was submitted. ``readers`` counts the accounts that can read it besides its submitter. If
+    ``group`` is set, they are all from that group."""
 
     task: Hash
     """The task's id."""
@@ -159,8 +159,8 @@ class ReadersChosen(Record):
 
 @PALLET.event
 class KeysChanged(Record):
-    """A private task's key was rotated. ``readers`` accounts besides its submitter can read what is stored
-    from now on."""
+    """A private task's key was rotated. ``readers`` counts the accounts, besides its submitter, that can read what is
+    stored from now on."""
 
     task: Hash
     """The task's id."""

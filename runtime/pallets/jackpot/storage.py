@@ -85,7 +85,9 @@ class WitnessCommitted(Record):
 
 @PALLET.event
 class WitnessExposed(Record):
-    """A verifier revealed its forcing secret."""
+    """After a bet, a verifier revealed its forcing secret, which shows whether its witness was a forced error. If not,
+    the verifier must defend that witness. If so, it must defend the other witness that it had committed to, which gets
+    a new challenge window."""
 
     task: Hash
     """The task's id."""
@@ -127,8 +129,8 @@ class WitnessForfeited(Record):
 
 @PALLET.event
 class WitnessStood(Record):
-    """The bets on a witness are decided. The witness that the verifier claims to be true was not refuted in its
-    challenge window."""
+    """The bets on a verifier's witness are decided, and nobody refuted the verifier. If the witness was a forced error,
+    the ``winners`` found it, and each received ``share`` from the pot."""
 
     task: Hash
     """The task's id."""

@@ -194,7 +194,8 @@ class ProfileStood(Record):
 
 @PALLET.event
 class ProfileContested(Record):
-    """A claim of a profile is disputed."""
+    """A profile is disputed. It consists of several claims, such as one for each replay, and ``part`` is the index of
+    the disputed one."""
 
     task: Hash
     """The task's id."""
@@ -211,7 +212,7 @@ class ProfileContested(Record):
 
 @PALLET.event
 class ProfileRefuted(Record):
-    """A verifier was slashed, because a claim of its profile was refuted or not defended."""
+    """A verifier was slashed, because its profile was refuted or not defended."""
 
     task: Hash
     """The task's id."""

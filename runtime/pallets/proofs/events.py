@@ -85,8 +85,8 @@ class VerdictGiven(Record):
 
 @PALLET.event
 class WitnessCalled(Record):
-    """A verifier that passed its segments must now reveal its witness: the true one, or the false one if its error is
-    forced."""
+    """A verifier that passed its segments has committed to two witnesses, one true and one false. It must now reveal
+    the true one or, if its error is forced, the false one."""
 
     task: Hash
     """The task's id."""
@@ -161,7 +161,7 @@ class WindowOpened(Record):
 
 @PALLET.event
 class ClaimDisputed(Record):
-    """A dispute with the solver, or a demand for a state, began. The task cannot settle while it is open."""
+    """A dispute with the solver, or a demand for a checkpoint, began. The task cannot settle while it is open."""
 
     task: Hash
     """The task's id."""
@@ -230,7 +230,8 @@ class DisputeClosed(Record):
 
 @PALLET.event
 class ProofVoided(Record):
-    """A proof was voided. Any part of the slash that the fields do not list went to the jackpot pool or the
+    """A proof was voided, and its solver lost ``slashed``. Of that, each of the ``challengers`` received ``share``, the
+    verifiers ``audits_repaid``, and the treasury ``to_treasury``. Any remainder went to the jackpot pool or the
     submitter."""
 
     task: Hash

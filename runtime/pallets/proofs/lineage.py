@@ -67,8 +67,8 @@ FOOTINGS: Map[bytes, bool] = PALLET.map("footings", Hash, bool)
 
 @PALLET.event
 class StartTraced(Record):
-    """The submitter proved that tensors of the task's start state come from another task's claimed final state, as when
-    models are merged."""
+    """The submitter proved that tensors of the task's start state come from the last checkpoint of another task, as
+    when models are merged. That other task has a proof, but need not have settled."""
 
     task: Hash
     """The task's id."""

@@ -48,9 +48,10 @@ class Shortage(Record):
     until: U63
     """The clock height at which draws go ahead in any case."""
     stake: U63
-    """The units of stake that counted at the last check."""
+    """The pool's stake when the chain last checked it, in units. It includes verifiers that were replaced, or that have
+    had another role in the task."""
     wanted: U63
-    """The units of stake that end the wait."""
+    """The wait ends when ``stake`` reaches this amount."""
     is_waiting: bool
     """Whether the wait went on after the last check."""
 

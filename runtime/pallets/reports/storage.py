@@ -60,7 +60,8 @@ PAST: DeadlineQueue[ReportKey] = DeadlineQueue(PALLET, "past", ReportKey)
 
 @PALLET.event
 class SegmentReported(Record):
-    """A verifier replayed a segment exactly and with noise, and compared the results with the solver's checkpoint."""
+    """A verifier reported on a segment of a tolerant task. It replayed the segment once exactly and then with noise,
+    and compared the results with the solver's checkpoint."""
 
     task: Hash
     """The task's id."""
@@ -82,7 +83,8 @@ class SegmentReported(Record):
 
 @PALLET.event
 class ReportContested(Record):
-    """A claim of a verifier's report is disputed."""
+    """A verifier's report is disputed. It consists of one claim for each replay and one for their comparison, and
+    ``part`` is the index of the disputed claim."""
 
     task: Hash
     """The task's id."""

@@ -70,11 +70,11 @@ class Estimate(Record):
     operations."""
 
     program_gas: GasNode
-    """The Merkle-sum root over the training program's nodes, as ``hash`` and ``gas``. Here ``gas`` is the number of
-    scalar operations of one step."""
+    """The training program's cost, in two fields. Here ``gas`` counts the single scalar operations of one step, not
+    thousands. ``hash`` is the root of a Merkle tree over the program's nodes and their costs."""
     init_gas: GasNode
-    """The Merkle-sum root over the nodes of the init program, which builds the first checkpoint. Its ``gas`` is 0 if
-    there is no such program."""
+    """The same two fields for the init program, which builds the first checkpoint. Its ``gas`` is 0 if there is no such
+    program."""
     noise_operations: U63
     """The scalar operations of the perturbed replays of one audited step; 0 in exact mode."""
     distance_operations: U63
@@ -103,14 +103,15 @@ class Estimate(Record):
     solver_lock: U63
     """The solver's stake."""
     verifier_lock: U63
-    """A verifier's full stake. If the search for verifiers takes long, the chain also draws those that cannot lock this
-    much."""
+    """The stake that a verifier normally locks. If the search for verifiers takes long, the chain also draws verifiers
+    that can lock only a part of it."""
     training_blocks: U63
     """The least time that a solver gets to train and to upload its checkpoints, whatever the spec says."""
     verdict_blocks: U63
     """A verifier's time to fetch its states, replay its segments and give its verdict."""
     challenge_blocks: U63
-    """The length of the challenge window. It is longer for an exact proof that no verifier has passed."""
+    """The length of the challenge window. The chain adds time to this if the task is exact and no verifier has passed
+    its proof."""
     profile_blocks: U63
     """How long the profile can be disputed; 0 in exact mode."""
 

@@ -89,8 +89,8 @@ class TaskSpec(Record):
     """The tolerance: how far a segment may end from its exact replay, in parts per billion of how far the segment moved
     the state. It is 0 in exact mode."""
     audits: U32
-    """How many segments are drawn for each verifier, besides the initialisation. In a full audit, a verifier replays
-    its whole share of the segments, and is itself checked on a sample of this many."""
+    """The number of random segments that each verifier replays, besides the initialisation. In a full audit, a verifier
+    replays all the segments in its share, and this is how many of them whistleblowers recheck."""
     verifiers: U32
     """The number of verifiers that audit a proof."""
     price_limit: U63

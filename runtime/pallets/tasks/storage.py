@@ -88,6 +88,9 @@ class Payment(Record):
 
     The escrow pays the roles ``solver``, ``verifier``, ``treasury`` and ``listing``. A slash pays ``challenger``,
     ``whistleblower`` and ``audit_repaid``. Either can pay ``jackpot`` (into the jackpot pool) and ``refund``.
+
+    ``listing`` is the fee that the treasury keeps of a task that ends early (`Estimate.listing_fee`). ``audit_repaid``
+    is a verifier's pay for auditing a proof that was voided.
     """
 
     account: AccountId
@@ -200,8 +203,9 @@ class Requirements(Record):
     """What a submitter requires of a task's workers, so that its estimate holds (`tasks.options`)."""
 
     pool_stake: U63 = 0
-    """The least stake that the task's pool, the verifiers that could be drawn for it, must have. While the pool has
-    less, no solver is drawn, and a proof waits for its verifiers for a limited time (`proofs.pools`)."""
+    """The least stake that the task's pool, the verifiers that could be drawn for it, must have. The chain draws no
+    solver while the pool has less. Once the solver has posted its proof, the chain checks again, and a shortage then
+    delays the draw of verifiers for a limited time (`proofs.pools`)."""
     slashable: bool = False
     """Whether the submitter requires a solver that has declared runtime version 4 or later. Older solvers are not
     slashed for every checkpoint that they withhold."""
@@ -415,7 +419,7 @@ class TrainingMissed(Record):
 
 @PALLET.event
 class Located(Record):
-    """The URLs of the task's data and start state were replaced by ``urls`` new ones."""
+    """The URLs of the task's data and start state were replaced. ``urls`` counts the new ones."""
 
     task: Hash
     """The task's id."""

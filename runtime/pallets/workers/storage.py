@@ -259,7 +259,7 @@ class BondLocked(Record):
 
 @PALLET.event
 class BondUnlocked(Record):
-    """A worker's job is over, and what was left of the job's lock is unlocked."""
+    """A worker's job is over. The part of its bond that the job still locked is unlocked."""
 
     account: AccountId
     """The worker's account."""
