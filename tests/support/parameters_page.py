@@ -132,7 +132,7 @@ ROWS = (
     Row("block.slot_milliseconds", "time between blocks (a slot)", show_in("s", 1000)),
     Row(
         "block.normal_share",
-        "share of a block that ordinary transactions may fill; the rest is for urgent calls",
+        "share of a block that ordinary transactions may fill; the rest is for urgent ones, such as moves in a dispute",
         PERCENT,
     ),
     Row("consensus.epoch_slots", "length of a session, after which validators can change their keys"),
