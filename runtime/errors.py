@@ -25,7 +25,7 @@ class CodecError(SolventError):
 
 
 class ProgramError(SolventError):
-    """A graph program is invalid (see ``solvent.runtime.vm.program``). The message names the node and the rule."""
+    """A program is invalid (see ``solvent.runtime.vm.program``). The message names the rule that it breaks."""
 
 
 class InvalidBlock(SolventError):

@@ -105,7 +105,7 @@ def submit(
     :param budget: the most to pay, in SOLV, as ``2`` or ``"2 SOLV"``. It covers tasks, transaction fees and holders'
         pay.
     :param plan: `Single`, `Parts`, `Shards`, `Sweep`, or one of your own.
-    :param request: the terms of each task, such as audits, mode and readers.
+    :param request: the terms of each task, such as its mode, its audits, and which workers may read it.
     :param name: the run's name, by default the file's. If it is taken, a number is added.
     :param account: the secret of the account that pays; on a development chain ``//Submitter`` by default.
     :param node: a node's URL or a `Client`; by default ``SOLVENT_URL``, or the node on this machine.
@@ -288,10 +288,10 @@ class Run:
         self.journal.request["price_limit"] = self.request.price_limit
 
     def adopt(self, task: bytes, spec: TaskSpec, earlier: Mapping[bytes, int] | None = None) -> None:
-        """Make a task that was submitted outside this run the run's first task, so that it is not paid for again.
+        """Use an existing task as this run's first task, so that it is not paid for again.
 
-        Call this before `start`. The task need not have reached the chain. ``earlier`` has the costs of the tasks that
-        it continues, in nano-SOLV, by task id.
+        Call this before `start`. The task was submitted outside this run, and need not have reached the chain.
+        ``earlier`` has the costs of the tasks that it continues, in nano-SOLV, by task id.
         """
         for ancestor, paid in (earlier or {}).items():
             self.journal.entries.append(
