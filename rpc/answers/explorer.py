@@ -309,7 +309,7 @@ class ValidatorJson(ValidatorPresenceJson):
 
     ``lastSeen`` is when it last authored a block or reported that it is online. ``lastSeen`` and ``dueBlocks`` are null
     if the chain has no record, as before runtime version 7. Elections skip an ``absent`` validator, so it leaves the
-    set when the era ends.
+    set when the newly elected validators take over.
     """
 
     account: AccountJson | None

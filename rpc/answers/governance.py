@@ -42,7 +42,8 @@ class ChangeJson(TypedDict):
 
 
 class PartJson(TypedDict):
-    """An instalment of a payment, due ``after`` this many blocks from its approval."""
+    """An instalment of a payment. ``after`` counts the blocks from the payment's approval until the instalment is
+    due."""
 
     amount: AmountJson
     after: AmountJson

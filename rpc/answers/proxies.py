@@ -11,7 +11,7 @@ class ProxyJson(TypedDict):
     """A key that signs an account's calls of one ``kind``, ``worker`` or ``submitter``. ``cap`` is the most that the
     account can lose through the key. It has four parts:
 
-    - ``spent`` has left the account, less what a worker has earned since.
+    - ``spent`` is the amount that has left the account. A worker's later earnings reduce it, down to 0.
     - ``atRisk`` is in stakes, bonds and escrows.
     - ``feeReserve`` is kept for the transaction fees of running jobs. It is 0 except on runtime version 4.
     - ``left`` is the rest.

@@ -123,9 +123,9 @@ def list_earnings(node: NodeView, account: bytes, limit: int | None, cursor: byt
     """List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
     The list also has fees that the account paid. Totals count them as fees, not as slashes. For compatibility with
     older clients, every fee has the ``role`` ``storage``. The real purpose is in ``feeFor``: ``storage`` (holders'
-    pay), ``bets`` (on witnesses) or ``duties``. Duties are calls that the chain requires of a worker. The list omits
-    transaction fees that were paid in the usual way, at once and from the free balance. So ``duties`` has only the fees
-    that were prepaid, those that were deferred to the job's end, and those that were taken from a bond."""
+    pay), ``bets`` (on witnesses) or ``duties`` (transaction fees of calls that the chain requires of a worker).
+    A transaction fee is listed only if it was prepaid, deferred to the job's end, or taken from a bond. Those that were
+    paid in the usual way, at once and from the free balance, are omitted."""
     indexes = require_index(node)
 
     def show(key: bytes, _: bytes) -> EarningJson:

@@ -348,9 +348,9 @@ export interface MethodTypes {
    * List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
    * The list also has fees that the account paid. Totals count them as fees, not as slashes. For compatibility with
    * older clients, every fee has the `role` `storage`. The real purpose is in `feeFor`: `storage` (holders' pay),
-   * `bets` (on witnesses) or `duties`. Duties are calls that the chain requires of a worker. The list omits
-   * transaction fees that were paid in the usual way, at once and from the free balance. So `duties` has only the fees
-   * that were prepaid, those that were deferred to the job's end, and those that were taken from a bond.
+   * `bets` (on witnesses) or `duties` (transaction fees of calls that the chain requires of a worker). A transaction
+   * fee is listed only if it was prepaid, deferred to the job's end, or taken from a bond. Those that were paid in the
+   * usual way, at once and from the free balance, are omitted.
    */
   "workers_earnings": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfEarning };
   /** Return an account's record in each worker role, and its unbonding funds. */
@@ -1573,7 +1573,7 @@ export interface PageOfWorker { items: Array<Worker>; next: string | null; index
 /** A runtime module. The pallet `system` lists the `constants` of all pallets; the others list none. */
 export interface Pallet { name: string; storage: Array<Storage>; calls: Array<Record>; inherents: Array<Record>; events: Array<Record>; errors: Array<ErrorDocs>; constants: Array<Constant> }
 
-/** An instalment of a payment, due `after` this many blocks from its approval. */
+/** An instalment of a payment. `after` counts the blocks from the payment's approval until the instalment is due. */
 export interface Part { amount: string; after: string }
 
 /** A reason why a worker did not get recent tasks, and the number of those tasks. */
@@ -1658,9 +1658,9 @@ export interface Proposal { number: number; decision: Decision; deposit: string;
 
 /**
  * A key that signs an account's calls of one `kind`, `worker` or `submitter`. `cap` is the most that the account can
- * lose through the key. It has four parts: - `spent` has left the account, less what a worker has earned since. -
- * `atRisk` is in stakes, bonds and escrows. - `feeReserve` is kept for the transaction fees of running jobs. It is 0
- * except on runtime version 4. - `left` is the rest.
+ * lose through the key. It has four parts: - `spent` is the amount that has left the account. A worker's later
+ * earnings reduce it, down to 0. - `atRisk` is in stakes, bonds and escrows. - `feeReserve` is kept for the
+ * transaction fees of running jobs. It is 0 except on runtime version 4. - `left` is the rest.
  */
 export interface Proxy { key: string; kind: string; cap: string; spent: string; atRisk: string; feeReserve: string; left: string }
 
@@ -1705,7 +1705,8 @@ export interface Registers { before: Array<Register>; claimed: Array<Register> |
 export interface Report { verifier: string; segment: number; passed: boolean; tensor: string | null; distance: string; threshold: string; until: string; contested: number }
 
 /**
- * What a submitter requires of a task's workers, so that its estimate holds (`tasks.options`).
+ * What a submitter requires of a task's workers (`tasks.options`). The submitter relies on these conditions when it
+ * estimates how well the task will be checked.
  * - `pool_stake`: The least stake that the task's pool, the verifiers that could be drawn for it, must have. The chain
  *   draws no solver while the pool has less. Once the solver has posted its proof, the chain checks again, and a
  *   shortage then delays the draw of verifiers for a limited time (`proofs.pools`).
@@ -1988,7 +1989,7 @@ export interface Upgrade { version: number; height: string; isKnown: boolean; re
  * An active validator. `share` is its share of the weight, in parts per 10^9. `newestRules` is the newest runtime
  * version that its node is known to support. `lastSeen` is when it last authored a block or reported that it is
  * online. `lastSeen` and `dueBlocks` are null if the chain has no record, as before runtime version 7. Elections skip
- * an `absent` validator, so it leaves the set when the era ends.
+ * an `absent` validator, so it leaves the set when the newly elected validators take over.
  */
 export interface Validator { lastSeen: Moment | null; absent: boolean; dueBlocks: DueBlocks | null; account: string | null; sessionKey: string; weight: string; share: number; newestRules: number }
 

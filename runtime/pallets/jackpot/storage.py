@@ -85,9 +85,9 @@ class WitnessCommitted(Record):
 
 @PALLET.event
 class WitnessExposed(Record):
-    """After a bet, a verifier revealed its forcing secret, which shows whether its witness was a forced error. If not,
-    the verifier must defend that witness. If so, it must defend the other witness that it had committed to, which gets
-    a new challenge window."""
+    """After a bet, a verifier revealed its forcing secret, which shows whether its witness was a forced error. The
+    verifier must defend an unforced witness. After a forced error, it must instead defend the other witness that it had
+    committed to, which gets a new challenge window."""
 
     task: Hash
     """The task's id."""

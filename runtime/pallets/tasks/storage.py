@@ -200,7 +200,8 @@ class Look(Record):
 
 
 class Requirements(Record):
-    """What a submitter requires of a task's workers, so that its estimate holds (`tasks.options`)."""
+    """What a submitter requires of a task's workers (`tasks.options`). The submitter relies on these conditions when it
+    estimates how well the task will be checked."""
 
     pool_stake: U63 = 0
     """The least stake that the task's pool, the verifiers that could be drawn for it, must have. The chain draws no
