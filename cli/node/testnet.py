@@ -384,7 +384,7 @@ def _move_to(folder: Path, members: list[Member], hosts: tuple[str, ...]) -> lis
 
 
 def run_network(folder: Path, members: list[Member], workers: bool) -> None:
-    """Run all members as processes and print their status, until Ctrl-C or until one exits."""
+    """Run all members as processes and print their status, until Ctrl-C or until one fails."""
     outlive_log_reader()
     INTERRUPTED.clear()
     previous = {number: signal.signal(number, _interrupt_once) for number in get_stop_signals()}
@@ -464,7 +464,12 @@ def _welcome(folder: Path, members: list[Member], genesis_hash: bytes, workers: 
 
 
 def _fail_if_any_died(children: ChildProcesses) -> None:
+    """Stop the network and exit if a process has ended, unless it is a worker that was told to leave or to stop."""
     for child in children.dead():
+        if child.name in WORKERS and child.process.returncode == 0:
+            children.stop(child.name)
+            say(f"The {child.name} has stopped. The network continues without it.")
+            continue
         children.stop_all()
         fail(f"{child.name} exited unexpectedly:\n{child.tail()}")
 
