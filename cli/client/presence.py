@@ -23,9 +23,10 @@ UNKNOWN = "unknown"
 @NODE_URL
 @JSON
 def list_workers(url: str, as_json: bool) -> None:
-    """List solvers and verifiers, and when each was last seen.
+    """List solvers and verifiers, their prices, and when each was last seen.
 
-    A silent worker is overdue with the renewal of its lease. Lapsed and paused ones are not drawn for tasks.
+    A price is in nano-SOLV per gas. A silent worker is overdue with the renewal of its lease. Lapsed and paused ones
+    are not drawn for tasks.
     """
     with Client(url, patience=2.0) as client:
         page = client.call("workers_list", None, PAGE_SIZE)
@@ -39,7 +40,7 @@ def list_workers(url: str, as_json: bool) -> None:
     for role in workers.ROLES:
         rows = [_describe_worker(worker) for worker in listed if worker["role"] == role]
         if rows:
-            print_table("", (role, ">bond", ">jobs", "status", "last seen"), rows)
+            print_table("", (role, ">price", ">bond", ">jobs", "status", "last seen"), rows)
         else:
             say(f"No {role} is registered.")
 
@@ -47,7 +48,8 @@ def list_workers(url: str, as_json: bool) -> None:
 def _describe_worker(worker: dict[str, Any]) -> tuple[str, ...]:
     status = worker.get("presence", "active" if worker["capacity"] else "paused")
     bond = format_amount(int(worker["bond"]))
-    return worker["account"], bond, str(len(worker["jobs"])), status, show_last_seen(worker)
+    price = f"{int(worker['price']):,}"
+    return worker["account"], price, bond, str(len(worker["jobs"])), status, show_last_seen(worker)
 
 
 @click.command(name="validators")

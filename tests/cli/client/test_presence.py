@@ -45,6 +45,8 @@ def test_all_pages_of_workers_are_listed_with_their_presence(monkeypatch: pytest
     assert "lapsed block 2" in run(StateNode(market), query, "workers")
     listed = json.loads(run(StateNode(market), query, "workers", "--json"))
     assert sorted(worker["presence"] for worker in listed) == ["active", "active", "lapsed"]
+    table = run(StateNode(market), query, "workers")
+    assert all(f"{worker['account']} {int(worker['price']):,} " in table for worker in listed)
     assert "paused unknown" in run(OlderNode(market), query, "workers")
 
 
