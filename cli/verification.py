@@ -55,10 +55,10 @@ class Verification:
         if self.verdict != "unconfirmed":
             return ""
         if findings.is_anchored:
-            return "its weights are certified, but not all that it has or that you asked for"
+            return "its weights are certified, but another claim, or a check that you asked for, is not confirmed"
         if findings.unreplayed:
             return "without a chain that you trust, only a complete replay can verify it"
-        return "the replay matched, but that does not cover all that it has or that you asked for"
+        return "the replay matched, but another claim, or a check that you asked for, is not confirmed"
 
 
 def run_verification(
