@@ -151,7 +151,7 @@ class Truth:
         # Not even --allow leaves out such a score.
         unwitnessed = [score for score in self.scores if score.is_local or not self.case.names_chain]
         if unwitnessed:
-            is_repeated = options.replay == "all" or options.task in (*FILES, *COMPILED)
+            is_repeated = all(map(self._is_replayed_whole, unwitnessed)) or options.task in (*FILES, *COMPILED)
             promises["the scores without a witness were computed again"] = is_repeated and not any(
                 score.scoring.false_rows for score in unwitnessed
             )
@@ -168,6 +168,14 @@ class Truth:
         if options.spot_check == "all":
             promises["the scores are right"] = all(map(self.is_right, compared))
         return promises
+
+    def _is_replayed_whole(self, score: Score) -> bool:
+        """Return whether ``--replay`` runs all of a score. A number limits the training if there is one."""
+        replay = self.case.options.replay
+        if replay in ("", "all") or self.world.kind.is_trained:
+            return replay == "all"
+        spec = self.world.specs[score.task]
+        return int(replay) * spec.checkpoint_interval >= spec.steps
 
     def _has_changed_file(self) -> bool:
         """Return whether a file was changed that the reader has not accepted, and whose claim is still there."""
