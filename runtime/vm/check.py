@@ -3,7 +3,7 @@
 The check costs time proportional to the program's bytes, never to the sizes of its tensors. Nodes with the same
 operator, attributes and types of inputs are alike: the first is checked in full and counts as *distinct*, the others
 cost a fraction of that. So a model of many equal layers is checked in little more time than one of a few. Whatever is
-wrong comes out as a `ProgramError` that names the node and the rule.
+wrong comes out as a `ProgramError` that names the broken rule.
 """
 
 from __future__ import annotations

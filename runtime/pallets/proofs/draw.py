@@ -9,8 +9,8 @@ away from one segment by making another one stand out:
 - in a tolerant task, those that moved the state farthest (Jia et al. 2021): one false segment pays best where it jumps;
 - one whose end the next one leaves as it is. From such a state, all NaN or a network of dead units, every later segment
   is right and costs nothing: one false segment that leads there would save the whole training;
-- in either mode, one on which a verifier's report or pass was refuted: nobody can hide a bad segment by losing a
-  dispute about it. If the proof has a standstill (the case above), that segment is required instead.
+- in either mode, the one on which a verifier's report or pass was most recently refuted: nobody can hide a bad segment
+  by losing a dispute about it. If the proof has a standstill (the case above), the standstill is required instead.
 """
 
 from __future__ import annotations

@@ -206,7 +206,8 @@ class Requirements(Record):
     pool_stake: U63 = 0
     """The least stake that the task's pool, the verifiers that could be drawn for it, must have. The chain draws no
     solver while the pool has less. Once the solver has posted its proof, the chain checks again, and a shortage then
-    delays the draw of verifiers for a limited time (`proofs.pools`)."""
+    delays the draw of verifiers for a limited time (`proofs.pools`). Both checks can require less if verifiers have
+    lapsed since the submission (`pool.compute_required_stake`)."""
     slashable: bool = False
     """Whether the submitter requires a solver that has declared runtime version 4 or later. Older solvers are not
     slashed for every checkpoint that they withhold."""
