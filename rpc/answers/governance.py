@@ -90,7 +90,8 @@ class ReferendumJson(TypedDict):
     - ``threshold`` is ``majority`` for a simple majority. With ``approve``, a lower turnout needs a larger majority to
       pass. With ``object``, a lower turnout needs a larger majority to reject.
     - ``ayes`` and ``nays`` are votes in units, weighted by conviction: a voter's choice of how long to lock its tokens.
-    - ``turnout`` is the tokens behind those votes, and ``electorate`` is all tokens that exist.
+    - ``turnout`` is the tokens behind those votes. ``electorate`` is all tokens that exist, or that existed when voting
+      closed.
     - ``share`` is the ayes' share of the votes, and ``needed`` the share that passes at this turnout. Both are in parts
       per 10^9.
     - ``carried`` is whether the referendum passed, or would pass now.

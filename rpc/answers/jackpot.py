@@ -9,8 +9,8 @@ from solvent.rpc.answers.basic_types import AccountJson, AmountJson, HashJson
 
 class JackpotTermsJson(TypedDict):
     """The balance of the pot, and the terms of bets on witnesses. On average, one passed audit in ``rarity`` has a
-    forced error. Finding it pays ``multiple`` times the price of the replay that the witness covers, up to 10 % of the
-    pot.
+    forced error. Finding it pays up to ``multiple`` times the price of the replay that the witness covers, and at most
+    10 % of the pot.
 
     ``fee`` is the least that a bet costs, and each further bet on the same witness costs more. A bet also locks a
     deposit until it is revealed. ``bond`` is the smallest deposit; a costly replay needs more.
@@ -26,8 +26,10 @@ class JackpotTermsJson(TypedDict):
 class OpenWitnessJson(TypedDict):
     """A witness that can still be challenged. ``phase`` is ``window`` while whistleblowers can bet, and ``revealing``
     while they reveal their bets. The phase ends at clock height ``until``. ``commitments`` counts the unrevealed bets.
-    ``forced`` is whether the witness is a forced error; it is null until the verifier has revealed its forcing
-    secret."""
+
+    ``forced`` is null until the verifier has revealed its forcing secret, and then says whether ``witness`` is a forced
+    error. After a forced error, the verifier's other witness gets a challenge window of its own. From then on,
+    ``forced`` is false, although ``witness`` still shows the forced error."""
 
     task: HashJson
     verifier: AccountJson

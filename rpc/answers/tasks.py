@@ -198,7 +198,7 @@ class SegmentJson(TypedDict):
 
     - ``largest``: it has one of the largest updates.
     - ``standstill``: it precedes a segment whose update is zero.
-    - ``refuted``: a report on it was refuted.
+    - ``refuted``: a verifier's report on it, or its verdict that the segment is correct, was refuted.
     """
 
     segment: int

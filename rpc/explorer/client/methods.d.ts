@@ -1348,9 +1348,9 @@ export interface Instruction { operation: number; opcode: string; destination: n
 
 /**
  * The balance of the pot, and the terms of bets on witnesses. On average, one passed audit in `rarity` has a forced
- * error. Finding it pays `multiple` times the price of the replay that the witness covers, up to 10 % of the pot.
- * `fee` is the least that a bet costs, and each further bet on the same witness costs more. A bet also locks a deposit
- * until it is revealed. `bond` is the smallest deposit; a costly replay needs more.
+ * error. Finding it pays up to `multiple` times the price of the replay that the witness covers, and at most 10 % of
+ * the pot. `fee` is the least that a bet costs, and each further bet on the same witness costs more. A bet also locks
+ * a deposit until it is revealed. `bond` is the smallest deposit; a costly replay needs more.
  */
 export interface JackpotTerms { pot: string; rarity: number; multiple: number; fee: string; bond: string }
 
@@ -1444,7 +1444,9 @@ export interface Node { node: number; op: string; attributes: Array<string>; inp
 /**
  * A witness that can still be challenged. `phase` is `window` while whistleblowers can bet, and `revealing` while they
  * reveal their bets. The phase ends at clock height `until`. `commitments` counts the unrevealed bets. `forced` is
- * whether the witness is a forced error; it is null until the verifier has revealed its forcing secret.
+ * null until the verifier has revealed its forcing secret, and then says whether `witness` is a forced error. After a
+ * forced error, the verifier's other witness gets a challenge window of its own. From then on, `forced` is false,
+ * although `witness` still shows the forced error.
  */
 export interface OpenWitness { task: string; verifier: string; phase: "window" | "revealing"; until: string; segments: Array<number>; witness: string; jackpot: string; commitments: number; forced: boolean | null }
 
@@ -1683,9 +1685,10 @@ export interface Record { name: string; fields: Array<Field>; docs: string; enco
  * A referendum. Voting closes at clock height `end`, and the decision is enacted at `effective`. - `threshold` is
  * `majority` for a simple majority. With `approve`, a lower turnout needs a larger majority to pass. With `object`, a
  * lower turnout needs a larger majority to reject. - `ayes` and `nays` are votes in units, weighted by conviction: a
- * voter's choice of how long to lock its tokens. - `turnout` is the tokens behind those votes, and `electorate` is all
- * tokens that exist. - `share` is the ayes' share of the votes, and `needed` the share that passes at this turnout.
- * Both are in parts per 10^9. - `carried` is whether the referendum passed, or would pass now.
+ * voter's choice of how long to lock its tokens. - `turnout` is the tokens behind those votes. `electorate` is all
+ * tokens that exist, or that existed when voting closed. - `share` is the ayes' share of the votes, and `needed` the
+ * share that passes at this turnout. Both are in parts per 10^9. - `carried` is whether the referendum passed, or
+ * would pass now.
  * - `status`: voting, passed, rejected, enacted, failed, cancelled; later releases may add values
  */
 export interface Referendum { number: number; decision: Decision; status: string; threshold: "approve" | "majority" | "object"; origin: "public" | "council"; begun: string; end: string; effective: string; ayes: string; nays: string; turnout: string; electorate: string; share: number; needed: number; carried: boolean }
@@ -1709,7 +1712,8 @@ export interface Report { verifier: string; segment: number; passed: boolean; te
  * estimates how well the task will be checked.
  * - `pool_stake`: The least stake that the task's pool, the verifiers that could be drawn for it, must have. The chain
  *   draws no solver while the pool has less. Once the solver has posted its proof, the chain checks again, and a
- *   shortage then delays the draw of verifiers for a limited time (`proofs.pools`).
+ *   shortage then delays the draw of verifiers for a limited time (`proofs.pools`). Both checks can require less if
+ *   verifiers have lapsed since the submission (`pool.compute_required_stake`).
  * - `slashable`: Whether the submitter requires a solver that has declared runtime version 4 or later. Older solvers
  *   are not slashed for every checkpoint that they withhold.
  */
@@ -1757,7 +1761,7 @@ export interface Seat { holder: string; signed: boolean }
  * the task has one. `firstStep` is a position in the task's schedule. In a tolerant task, `magnitude` is the size of
  * the segment's update, as the solver claims it. If every verifier must audit the segment, `required` gives the
  * reason: - `largest`: it has one of the largest updates. - `standstill`: it precedes a segment whose update is zero.
- * - `refuted`: a report on it was refuted.
+ * - `refuted`: a verifier's report on it, or its verdict that the segment is correct, was refuted.
  */
 export interface Segment { segment: number; firstStep: number; steps: number; start: string | null; end: string; magnitude: number | string | null; required: string | null; passedBy: Array<string>; failedBy: Array<string> }
 
