@@ -60,7 +60,7 @@ class TaskReplaced:
 
 @dataclass(frozen=True)
 class RoundFinished:
-    """A round has ended. ``late`` is the number of its tasks that came too late, and were left out.
+    """A round has ended. ``late`` is the number of its tasks that were left out, because they were late or failed.
 
     ``number`` counts from 0. After a refuted proof, rounds are repeated with the same numbers.
     """
@@ -80,7 +80,7 @@ class RoundFinished:
 class RunFinished:
     """The run's model is final: ``task``, which produced it, and the tasks that it builds on have settled.
 
-    ``paid`` is for the tasks, and ``fees`` are the transaction fees, both in nano-SOLV.
+    ``paid`` is for the tasks, and ``fees`` are the transaction fees and holders' pay, both in nano-SOLV.
     """
 
     task: bytes

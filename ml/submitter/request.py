@@ -110,8 +110,8 @@ class Request:
             "audits are divided among more.",
         ),
     )
-    """The minimum number of verifiers. If an audit needs more stake than most verifiers have, it may be divided among
-    more verifiers, who each stake less."""
+    """The minimum number of verifiers. If an audit needs more stake than some verifiers can lock, it may be divided
+    among more verifiers, who each stake less."""
 
     price_limit: int | None = field(
         default=None,
@@ -125,7 +125,8 @@ class Request:
     )
     """The price that you offer per gas, the unit of computation, in nano-SOLV. The default is the market price, up to
     100. A tiny task might pay its workers less than their transaction fees. Solvent then raises the price to help
-    cover those fees, even if you set it."""
+    cover those fees, even if you set it. It also raises the price of a one-step task, if the chain would otherwise
+    refuse the stake that ``value`` needs."""
 
     training_blocks: int | None = field(
         default=None,

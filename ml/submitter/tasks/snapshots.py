@@ -71,7 +71,7 @@ class Snapshot:
     seconds_left: int | None = None
     """Seconds left in the challenge window, or to answer a demand for the model, at the chain's nominal block time."""
     is_demanded: bool = False
-    """Whether the solver has yet to answer a demand, made on chain, that it deliver the model."""
+    """Whether the model has been demanded of the solver on chain, and that demand is still open."""
     update_ends: Sequence[int] = ()
     """If gradients are accumulated: the steps of the schedule after which the optimizer has updated, if known."""
     min_speed: float = 0.0
