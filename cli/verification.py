@@ -55,10 +55,10 @@ class Verification:
         if self.verdict != "unconfirmed":
             return ""
         if findings.is_anchored:
-            return "its weights are certified, but another claim, or a check that you asked for, is not confirmed"
+            return "its weights are certified, but something else in it, or a check that you asked for, is in doubt"
         if findings.unreplayed:
             return "without a chain that you trust, only a complete replay can verify it"
-        return "the replay matched, but another claim, or a check that you asked for, is not confirmed"
+        return "the replay matched, but something else in the folder, or a check that you asked for, is in doubt"
 
 
 def run_verification(
