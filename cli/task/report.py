@@ -179,9 +179,12 @@ def describe_price(offer: Offer, request: Request) -> str:
     limit = offer.spec.price_limit
     requested = request.price_limit or min(market_price or DEFAULT_PRICE_LIMIT, DEFAULT_PRICE_LIMIT)
     if limit > requested:
+        purpose = "to help cover its workers' transaction fees"
+        if request.value and offer.spec.steps == 1:  # see `choose_cheapest_audit`
+            purpose += ", or to allow the stake that --value needs"
         return (
             f"The task is so small that its price limit is raised from {requested:,} to {limit:,} nano-SOLV per gas, "
-            "to help cover its workers' transaction fees."
+            f"{purpose}."
         )
     if market_price is None:
         return "There are too few workers for a market price, so this quote is at the --price-limit."
