@@ -221,8 +221,8 @@ _offer_options = combine(
     click.option(
         "--no-rejoin",
         is_flag=True,
-        help="After `solvent worker leave`, idle instead of exiting, and take no new task after a restart. For "
-        "supervisors that restart every process, such as Docker.",
+        help="If `solvent worker leave` is used while this worker runs, idle instead of exiting, and take no new task "
+        "after a restart. For supervisors that restart every process, such as Docker.",
     ),
 )
 
