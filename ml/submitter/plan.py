@@ -59,7 +59,11 @@ UNSCORED = Score(None, None)
 
 @dataclass(frozen=True)
 class Job:
-    """A task that a plan asks for. It continues the task with the same key in the previous round, if there is one."""
+    """A task that a plan asks for.
+
+    Its ``key`` names it within its round. If the previous round had a job with the same ``key``, this task continues
+    that job's task.
+    """
 
     until: int
     """The step of the schedule at which it stops."""

@@ -125,8 +125,9 @@ class Request:
     )
     """The price that you offer per gas, the unit of computation, in nano-SOLV. The default is the market price, up to
     100. A tiny task might pay its workers less than their transaction fees. Solvent then raises the price to help
-    cover those fees, even if you set it. It also raises the price of a one-step task, if the chain would otherwise
-    refuse the stake that ``value`` needs."""
+    cover those fees, even if you set it. The price also limits the stake that a task can require of its solver. A
+    one-step task may need a larger stake to deter tampering (see ``value`` below). If a solver can afford that stake,
+    Solvent raises the price to allow it."""
 
     training_blocks: int | None = field(
         default=None,

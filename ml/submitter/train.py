@@ -140,9 +140,10 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     PyTorch. It prints which field of the data goes to which argument, the batches, and the number of updates. Check
     that these match your loop.
 
-    In exact mode, the same seed and inputs give the same weights, and another seed is another training. The seed is the
-    ``request``'s, else the trainer's, else that of ``torch.manual_seed`` (docs/reference/models.md#seeds). If you have
-    already paid for a task with this ``name``, its seed replaces the trainer's or PyTorch's, with a warning.
+    In exact mode, the same seed and inputs give the same weights. A call with another seed normally starts a new
+    training, instead of resuming or loading the earlier one. The seed is the ``request``'s, else the trainer's, else
+    that of ``torch.manual_seed`` (docs/reference/models.md#seeds). If you have already paid for a task with this
+    ``name``, its seed replaces the trainer's or PyTorch's, with a warning.
 
     ``train(trainer, budget=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and has
     the same return value. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``. If you give
@@ -164,8 +165,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         pay. Without ``budget`` or ``limit``, you are asked to confirm the price.
     :param limit: an older kind of cap, in SOLV. It bounds only the escrow, and transaction fees come on top. For a
         trainer that evaluates or saves before its end, it is the same as ``budget``.
-    :param name: the task's name, which is public on chain. If Solvent cannot tell whether an earlier task is the same
-        training, give that task's id (``0x...``) as the name to confirm that it is.
+    :param name: the task's name, which is public on chain. Sometimes Solvent cannot tell whether an earlier task is the
+        same training as this call. If you know that they are the same, pass that task's id (``0x...``) as ``name``.
     :param account: a `Submitter`, or the secret of the paying account or of its proxy; optional on a development
         chain. The node is at ``SOLVENT_URL``, or on this machine.
     :param request: the task's terms, such as its mode and how much of it is audited. See

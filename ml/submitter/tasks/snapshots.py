@@ -83,7 +83,7 @@ class Snapshot:
     declines: Declines | None = None
     """The solvers that have declined it, until one accepts."""
     silences: tuple[Silence, ...] = ()
-    """The workers that should be accepting or computing the task, but were found to be probably offline."""
+    """The workers that were drawn for the task, but seem to be offline. Each still has to accept or compute its job."""
 
     def count_updates(self, steps: int) -> int:
         """Return the number of optimizer updates in the task's first ``steps``."""
