@@ -281,7 +281,8 @@ class AccountDetailJson(TypedDict):
 
 
 class ActionJson(TypedDict):
-    """An extrinsic summary. ``task`` is the task that the call is about, if any; in a batch, the first one."""
+    """An extrinsic summary. ``task`` is the task that the call is about, if any. If the extrinsic combines
+    several calls with ``utility.batch_all``, ``task`` is the first of their tasks."""
 
     hash: HashJson
     pallet: str

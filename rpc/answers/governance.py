@@ -242,7 +242,8 @@ class VoterJson(TypedDict):
     """An account's votes.
 
     - ``usable`` is the most that the account can vote with.
-    - ``held`` is the amount under its ``locks``, which overlap. ``pledged`` is the bonded part of ``held``.
+    - ``held`` is the amount that the account's ``locks`` tie up. The same tokens can count for several locks.
+    - ``pledged`` is the part of ``held`` that comes from the account's bonds rather than from its free balance.
     - ``delegate`` votes for the account, with ``delegated`` units at ``conviction``.
     - ``trusted`` is the units that others have delegated to the account.
     - ``ballot`` lists its council candidates. The ballot locks ``ballotTotal``, and gives each candidate

@@ -27,9 +27,10 @@ class OpenWitnessJson(TypedDict):
     """A witness that can still be challenged. ``phase`` is ``window`` while whistleblowers can bet, and ``revealing``
     while they reveal their bets. The phase ends at clock height ``until``. ``commitments`` counts the unrevealed bets.
 
-    ``forced`` is null until the verifier has revealed its forcing secret, and then says whether ``witness`` is a forced
-    error. After a forced error, the verifier's other witness gets a challenge window of its own. From then on,
-    ``forced`` is false, although ``witness`` still shows the forced error."""
+    ``forced`` is null until the verifier has revealed its forcing secret, and then says whether the witness under
+    challenge is a forced error. At first, that witness is the one in ``witness``. After a forced error, the witness
+    that the verifier claims is true gets a challenge window of its own. ``forced`` then describes this second witness,
+    and so is false. The field ``witness`` still shows the forced error."""
 
     task: HashJson
     verifier: AccountJson

@@ -226,8 +226,9 @@ class _StorageJson(TypedDict, total=False):
 
 
 class StorageJson(_StorageJson):
-    """A storage item. A ``value`` is stored at the storage key ``prefix``. Each entry of a ``map`` has a storage key
-    that starts with ``prefix``, and ``key`` is the type of the map's keys."""
+    """A storage item. If ``kind`` is ``value``, the item has one entry, and ``prefix`` is its whole storage key.
+    If ``kind`` is ``map``, each entry's storage key starts with ``prefix``, and ``key`` is the type of the map's
+    keys."""
 
     name: str
     prefix: BytesJson
@@ -286,7 +287,8 @@ class RoundJson(TypedDict):
 
 
 class RoundStateJson(TypedDict):
-    """The node's current GRANDPA round, and the background rounds that it still tracks."""
+    """The node's GRANDPA rounds. ``best`` is the current round, and ``background`` lists the other rounds that the node
+    still tracks."""
 
     setId: int
     best: RoundJson | None

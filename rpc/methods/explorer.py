@@ -271,9 +271,10 @@ def _page_of_blocks(
 
 @TABLE.method("explorer_block", block=NUMBER_OR_HASH)
 def block(node: NodeView, block: int | bytes) -> BlockDetailJson | None:
-    """Return a block by number or hash, with all its extrinsics and events, or null if there is none. For a block that
-    the node downloaded after a warp sync, it lacks the results, and ``unexecuted`` is set. If the block may be older
-    than the node's oldest block, the call fails instead of returning null."""
+    """Return a block by number or hash, with all its extrinsics and events, or null if there is none. If the block may
+    be older than the node's oldest block, the call fails instead of returning null.
+    A node that joined by warp sync may have downloaded older blocks without executing them. For those blocks, the
+    answer lacks the results of execution, and ``unexecuted`` is set."""
     ledger = node.ledger
     hash_ = block if isinstance(block, bytes) else ledger.hash_at(block)
     if hash_ is None:

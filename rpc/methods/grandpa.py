@@ -44,8 +44,9 @@ def prove_finality(node: NodeView, number: int) -> FinalityProofJson | None:
 
 @TABLE.method("grandpa_proveAuthorities", number=NUMBER)
 def prove_authorities(node: NodeView, number: int) -> StepsJson:
-    """List the finalized blocks after a height that changed the authority set, each with its justification, followed by
-    the latest justified block. Starting from a trusted set, they prove the current one (docs/guides/clients.md)."""
+    """List the finalized blocks that changed the authority set after height ``number``, each with its justification.
+    The latest justified block follows them. Starting from a trusted set, these blocks prove the current set
+    (docs/guides/clients.md)."""
     answer = answer_warp(node.ledger, WarpRequest(number))
     return {
         "steps": [

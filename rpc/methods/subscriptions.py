@@ -267,8 +267,16 @@ class Watch:
     "author_submitAndWatchExtrinsic", "author_unwatchExtrinsic", "author_extrinsicUpdate", extrinsic=HEX
 )
 def submit_and_watch(node: NodeView, extrinsic: bytes) -> Subscription[WatchJson]:
-    """Submit an extrinsic and subscribe to its status: ready, inBlock, retracted, finalized, usurped, dropped or
-    invalid."""
+    """Submit an extrinsic and subscribe to its status.
+
+    - ``ready``: the node has accepted the extrinsic.
+    - ``inBlock``: the extrinsic is in a block of the best chain.
+    - ``retracted``: that block has left the best chain.
+    - ``finalized``: the extrinsic is in a finalized block.
+    - ``usurped``: another extrinsic with the same signer and nonce has replaced it in the transaction pool.
+    - ``dropped``: the extrinsic is still valid, but has left the transaction pool.
+    - ``invalid``: the extrinsic is no longer valid, and has left the transaction pool.
+    """
     watch = Watch(node, extrinsic)
     submit_extrinsic(node, extrinsic)
     return watch

@@ -129,9 +129,10 @@ export interface MethodTypes {
    */
   "explorer_accountHistory": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfHistoryItem };
   /**
-   * Return a block by number or hash, with all its extrinsics and events, or null if there is none. For a block that
-   * the node downloaded after a warp sync, it lacks the results, and `unexecuted` is set. If the block may be older
-   * than the node's oldest block, the call fails instead of returning null.
+   * Return a block by number or hash, with all its extrinsics and events, or null if there is none. If the block may
+   * be older than the node's oldest block, the call fails instead of returning null. A node that joined by warp sync
+   * may have downloaded older blocks without executing them. For those blocks, the answer lacks the results of
+   * execution, and `unexecuted` is set.
    */
   "explorer_block": { params: [block: number | string | string] | { block: number | string | string }; result: BlockDetail | null };
   /** List the blocks of the best chain that this node has executed, newest first. */
@@ -201,8 +202,9 @@ export interface MethodTypes {
   /** Return an account's votes, delegation, council ballot and locks. */
   "governance_voter": { params: [account: string] | { account: string }; result: Voter };
   /**
-   * List the finalized blocks after a height that changed the authority set, each with its justification, followed by
-   * the latest justified block. Starting from a trusted set, they prove the current one (docs/guides/clients.md).
+   * List the finalized blocks that changed the authority set after height `number`, each with its justification. The
+   * latest justified block follows them. Starting from a trusted set, these blocks prove the current set
+   * (docs/guides/clients.md).
    */
   "grandpa_proveAuthorities": { params: [number: number | string] | { number: number | string }; result: Steps };
   /**
@@ -366,10 +368,7 @@ export interface MethodTypes {
 
 /** Each subscription: its parameters, and its notification type. */
 export interface SubscriptionTypes {
-  /**
-   * Submit an extrinsic and subscribe to its status: ready, inBlock, retracted, finalized, usurped, dropped or
-   * invalid.
-   */
+  /** Submit an extrinsic and subscribe to its status. */
   "author_submitAndWatchExtrinsic": { params: [extrinsic: string] | { extrinsic: string }; result: InBlock | "ready" | "dropped" | "invalid" };
   /**
    * Subscribe to requests for blobs that this node lacks, instead of polling `blobs_wanted`. The first notification is
@@ -1004,7 +1003,10 @@ export interface CallTypes {
 /** An account. One that was never funded does not exist, and its nonce is 0. */
 export interface AccountDetail { account: string; publicKey: string; exists: boolean; nonce: number; free: string; held: string; holds: Array<Hold>; workers: Array<Worker>; validator: Stake | null }
 
-/** An extrinsic summary. `task` is the task that the call is about, if any; in a batch, the first one. */
+/**
+ * An extrinsic summary. `task` is the task that the call is about, if any. If the extrinsic combines several calls
+ * with `utility.batch_all`, `task` is the first of their tasks.
+ */
 export interface Action { hash: string; pallet: string; call: string; ok: boolean; fee: string; task: string | null }
 
 /**
@@ -1444,9 +1446,10 @@ export interface Node { node: number; op: string; attributes: Array<string>; inp
 /**
  * A witness that can still be challenged. `phase` is `window` while whistleblowers can bet, and `revealing` while they
  * reveal their bets. The phase ends at clock height `until`. `commitments` counts the unrevealed bets. `forced` is
- * null until the verifier has revealed its forcing secret, and then says whether `witness` is a forced error. After a
- * forced error, the verifier's other witness gets a challenge window of its own. From then on, `forced` is false,
- * although `witness` still shows the forced error.
+ * null until the verifier has revealed its forcing secret, and then says whether the witness under challenge is a
+ * forced error. At first, that witness is the one in `witness`. After a forced error, the witness that the verifier
+ * claims is true gets a challenge window of its own. `forced` then describes this second witness, and so is false. The
+ * field `witness` still shows the forced error.
  */
 export interface OpenWitness { task: string; verifier: string; phase: "window" | "revealing"; until: string; segments: Array<number>; witness: string; jackpot: string; commitments: number; forced: boolean | null }
 
@@ -1731,7 +1734,10 @@ export interface Rotated { keys: string; proof: string }
 /** A GRANDPA round. */
 export interface Round { round: number; totalWeight: number; thresholdWeight: number; prevotes: Stage; precommits: Stage }
 
-/** The node's current GRANDPA round, and the background rounds that it still tracks. */
+/**
+ * The node's GRANDPA rounds. `best` is the current round, and `background` lists the other rounds that the node still
+ * tracks.
+ */
 export interface RoundState { setId: number; best: Round | null; background: Array<Round> }
 
 /**
@@ -1828,8 +1834,8 @@ export interface Step { header: string; justification: string }
 export interface Steps { steps: Array<Step>; complete: boolean }
 
 /**
- * A storage item. A `value` is stored at the storage key `prefix`. Each entry of a `map` has a storage key that starts
- * with `prefix`, and `key` is the type of the map's keys.
+ * A storage item. If `kind` is `value`, the item has one entry, and `prefix` is its whole storage key. If `kind` is
+ * `map`, each entry's storage key starts with `prefix`, and `key` is the type of the map's keys.
  */
 export interface Storage { key?: string; keyEncoding?: Type; name: string; prefix: string; kind: "value" | "map"; value: string; valueEncoding: Type }
 
@@ -2024,8 +2030,9 @@ export interface Verdict { winner: "defender" | "challenger"; reason: string; ev
 export interface VerifierPool { verifiers: string; stake: string; all_verifiers: string; all_stake: string; exclusions: Array<LeftOut>; sampled: boolean }
 
 /**
- * An account's votes. - `usable` is the most that the account can vote with. - `held` is the amount under its `locks`,
- * which overlap. `pledged` is the bonded part of `held`. - `delegate` votes for the account, with `delegated` units at
+ * An account's votes. - `usable` is the most that the account can vote with. - `held` is the amount that the account's
+ * `locks` tie up. The same tokens can count for several locks. - `pledged` is the part of `held` that comes from the
+ * account's bonds rather than from its free balance. - `delegate` votes for the account, with `delegated` units at
  * `conviction`. - `trusted` is the units that others have delegated to the account. - `ballot` lists its council
  * candidates. The ballot locks `ballotTotal`, and gives each candidate `ballotAmount`. - `ballotFree` is the clock
  * height at which those tokens would unlock if the ballot were withdrawn now. Null means immediately.
