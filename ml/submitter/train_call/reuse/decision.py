@@ -19,14 +19,15 @@ class Rule(Enum):
     NAMED = "reuse", "repeats a training under its `name`, from other initial weights"
     RESTARTED = (
         "reuse",
-        "may be a restart, and either only its random layers differ, or the earlier result was never loaded",
+        "may be a restart, and only its random layers differ. If the earlier result was never loaded, other weights "
+        "can differ too",
     )
     OTHER_WEIGHTS = "ask", "may be a restart, but other weights differ too and the result was loaded before"
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
-    OTHER_COMPILER = "replay", "may repeat a training that another release of Solvent or PyTorch compiled"
+    OTHER_COMPILER = "replay", "might be the same as a training that another release of Solvent or PyTorch compiled"
     UNDECIDED = (
         "ask",
-        "may repeat a training, but a replay was inconclusive, and you did not pass the earlier task's id as `name`",
+        "is still in doubt after that replay (explained below), and you did not pass the earlier task's id as `name`",
     )
     NAME_TAKEN = "ask", "has the `name` of another training"
     UNPAID = (
