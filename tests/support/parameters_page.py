@@ -54,7 +54,8 @@ false witness: a *forced error*.
   Finding a forced error wins a *jackpot* from an account called the *pot*.
 - The *replay's price* is the verifier's fee for the segments that its witness covers. \
 A witness covers only segments of at least two training steps.
-  In a [full audit](../guides/assurance.md), the price counts only a sample of those segments.
+  In a [full audit](../guides/assurance.md), every segment is replayed, but a verifier publishes witnesses only \
+for a sample. The replay's price, which sets the jackpot, then counts only that sample.
 - A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
 Its *noise profile* measures its rounding noise before training.
 - A *placement* is a set of a task's files that paid *holders* store. \
