@@ -71,7 +71,7 @@ class RoundFinished:
     late: int
 
     def __str__(self) -> str:
-        late = f", without {self.late} that came too late" if self.late else ""
+        late = f", without {self.late} that failed or came too late" if self.late else ""
         score = "" if self.round.score == UNSCORED else f": {self.round.score}"
         return f"Finished {self.title} after {self.round.seconds:.0f} s{late}{score}."
 
