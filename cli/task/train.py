@@ -23,7 +23,11 @@ from solvent.ml.submitter.plan import Parts, Rule, Single
 @click.command(cls=Command, sections=SECTIONS)
 @option("--part", type=COUNT, help="Steps per part. Default: a fifth of the schedule.")
 @option("--parallel", "shards", type=click.IntRange(2, 64), help="Train data-parallel, in this many shards.")
-@option("--rounds", type=COUNT, help="Merge the shards this many times. Default: 40 with momentum, else 5.")
+@option(
+    "--rounds",
+    type=COUNT,
+    help="Merge the shards this many times. Default: 40 with momentum, else 5, but at most once in 10 steps.",
+)
 @option(
     "--merge",
     "merging",
