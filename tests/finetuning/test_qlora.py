@@ -139,6 +139,9 @@ def assert_same_adapter(ours: nn.Module, theirs: nn.Module, start: torch.Tensor)
 def assert_trains_as_bitsandbytes(build: Callable[[], Any], notebook: Notebook) -> None:
     theirs = build()
     start = read_trained(theirs.model)
+    for layer in list_four_bit_layers(theirs.model).values():
+        # On a CPU with AVX512-BF16, an evaluation repacks the weights, and bitsandbytes then fails to train.
+        layer.support_avx512bf16_for_cpu = False
     theirs.train()
     ours = build()
     solvent.train(ours, **notebook.terms)
