@@ -21,7 +21,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.pallets import balances, session, staking, system
 from solvent.runtime.pallets.staking import presence
 from solvent.runtime.parameters import TOKEN
-from solvent.runtime.releases.versions import newest_version
+from solvent.runtime.releases.versions import import_runtime, newest_version
 from solvent.runtime.state import State
 from tests.support.chain import account, build_call, secret_key_of
 
@@ -69,9 +69,11 @@ class Network(Simulation):
 
 @pytest.fixture
 def short_seats(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(presence, "SHORTEST_SILENCE", SILENCE)
-    monkeypatch.setattr(presence, "SILENCE_PER_MEMBER", 1)
-    monkeypatch.setattr(presence, "NOTICE_BLOCKS", 10)
+    """Shorten the seats in the draft, and in the sealed runtime whose migration starts the first ones."""
+    for module in (presence, import_runtime(7, "pallets.staking.presence")):
+        monkeypatch.setattr(module, "SHORTEST_SILENCE", SILENCE)
+        monkeypatch.setattr(module, "SILENCE_PER_MEMBER", 1)
+        monkeypatch.setattr(module, "NOTICE_BLOCKS", 10)
 
 
 @pytest.fixture
