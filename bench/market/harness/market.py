@@ -176,7 +176,8 @@ class Market(Books):
     def _start(self, name: str, role: str, build: Callable[..., W], **options: Any) -> W:
         worker = self.workers[name] = build(self.session(name, role, **options))
         if isinstance(worker, Verifier | Whistleblower):
-            worker.demander.grace = 0.0  # it counts seconds of the wall clock, and blobs take none here
+            # Both count seconds of the wall clock, and neither blobs nor blocks take any here.
+            worker.demander.grace = worker.demander.retry_seconds = 0.0
         return worker
 
     def leave(self, *names: str) -> None:

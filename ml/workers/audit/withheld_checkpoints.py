@@ -270,6 +270,8 @@ class Demander:
     """The placements of other accounts' demands that this one has joined."""
     _again: dict[bytes, float] = field(default_factory=dict)
     """Task -> when to try its download again, on the monotonic clock."""
+    retry_seconds: float = AGAIN_SECONDS
+    """The pause before a download is tried again, unless ``grace`` is shorter."""
 
     def waits(self, task_id: bytes) -> bool:
         """Return whether it is too early to try again to replay a task."""
@@ -284,7 +286,7 @@ class Demander:
 
     def _is_early(self, task_id: bytes, attempt: int, missing: StateMissing) -> bool:
         """Schedule the next try, and return whether a state's grace period still runs."""
-        pause = min(AGAIN_SECONDS, self.grace)
+        pause = min(self.retry_seconds, self.grace)
         self._again[task_id] = time.monotonic() + pause
         self.session.wake_timer.within(pause)
         key = (task_id, attempt, missing.segment, missing.placement)
