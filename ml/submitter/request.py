@@ -125,9 +125,8 @@ class Request:
     )
     """The price that you offer per gas, the unit of computation, in nano-SOLV. The default is the market price, up to
     100. A tiny task might pay its workers less than their transaction fees. Solvent then raises the price to help
-    cover those fees, even if you set it. The price also limits the stake that a task can require of its solver. A
-    one-step task may need a larger stake to deter tampering (see ``value`` below). If a solver can afford that stake,
-    Solvent raises the price to allow it."""
+    cover those fees, even if you set it. Solvent may also raise the price of a one-step task, to deter tampering (see
+    ``value`` below): at a higher price, the chain lets a task require a larger stake of its solver."""
 
     training_blocks: int | None = field(
         default=None,

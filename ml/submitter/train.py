@@ -146,8 +146,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     ``name``, its seed replaces the trainer's or PyTorch's, with a warning.
 
     ``train(trainer, budget=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and has
-    the same return value. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``. If you give
-    ``epochs`` or ``steps``, leave Lightning's trainer out.
+    the same return value. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``. A Lightning
+    module can also train without a trainer, as in ``train(module, loader, epochs=3, budget=...)``.
 
     A call that replaces ``trainer.train()`` or ``fit`` always acts as with ``advance=True``, described below. It takes
     the library's own keywords too, such as ``resume_from_checkpoint``, ``datamodule`` and ``ckpt_path``. By default it

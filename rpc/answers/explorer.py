@@ -65,8 +65,8 @@ class CountedJson(TypedDict):
 class StatisticsJson(CountedJson):
     """Network statistics. Fields that need the index are null without one. ``paid`` is the total paid to workers.
 
-    ``extrinsics``, ``events``, ``paid`` and ``slashed`` cover the ``indexed`` blocks. Accounts, tasks and disputes also
-    include those in the state.
+    ``extrinsics``, ``events``, ``paid`` and ``slashed`` cover only the ``indexed`` blocks. The counts in ``accounts``,
+    ``tasks`` and ``disputes`` cover those blocks, and also the chain's state.
 
     ``clockOffset`` is how many seconds the node's system time is ahead of its peers'."""
 
@@ -148,9 +148,9 @@ class PassedByJson(TypedDict):
 
 
 class StandingJson(TypedDict):
-    """A worker's eligibility in one role. ``obstacle`` is what keeps it out of ordinary draws, or null. Its ask is
-    ``paused`` if it missed the deadline to accept a job, or if its lease lapsed. ``maxStake`` is per job, and null if
-    only the bond limits it."""
+    """A worker's eligibility in one role. ``obstacle`` says why it cannot be drawn for most tasks, or is null. Its ask
+    is ``paused`` if it missed the deadline to accept a job, or if its lease lapsed. ``maxStake`` is per job, and null
+    if only the bond limits it."""
 
     role: RoleJson
     obstacle: str | None

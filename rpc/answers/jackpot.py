@@ -27,10 +27,9 @@ class OpenWitnessJson(TypedDict):
     """A witness that can still be challenged. ``phase`` is ``window`` while whistleblowers can bet, and ``revealing``
     while they reveal their bets. The phase ends at clock height ``until``. ``commitments`` counts the unrevealed bets.
 
-    ``forced`` is null until the verifier has revealed its forcing secret, and then says whether the witness under
-    challenge is a forced error. At first, that witness is the one in ``witness``. After a forced error, the witness
-    that the verifier claims is true gets a challenge window of its own. ``forced`` then describes this second witness,
-    and so is false. The field ``witness`` still shows the forced error."""
+    ``forced`` is null until the verifier has revealed its forcing secret. It then says whether the published witness,
+    in the field ``witness``, is a forced error. If it is, the verifier's true witness gets a second challenge window.
+    When that window opens, ``forced`` changes to false, and ``witness`` stays the same."""
 
     task: HashJson
     verifier: AccountJson

@@ -62,9 +62,9 @@ class Doubt:
 class Claim:
     """One thing that a folder says.
 
-    :ivar subject: What the claim is about: ``weights``, ``configuration``, ``training``, ``computation`` or the path of
-        a score. It is ``README.md`` for scores that only the model card has, and ``test rows`` for a measurement on
-        your own test rows.
+    :ivar subject: What the claim is about. One of ``weights``, ``configuration``, ``training``, ``computation``, the
+        path of a certified score, ``README.md`` (scores that only the model card states), or ``test rows`` (a
+        measurement on your own data).
     :ivar standing: What it rests on.
     :ivar how: What is claimed and what was examined, in a few words.
     :ivar unconfirmed: The reasons why the claim is in doubt, such as a file that the task did not record, or a replay

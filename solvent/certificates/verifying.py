@@ -136,7 +136,7 @@ class Verified:
 
 
 class Unconfirmed(InvalidCertificate):
-    """The weights are certified, but the folder may load as another model. ``verified`` has the details."""
+    """Nothing in the folder was found false, but something is in doubt. ``verified`` has the details."""
 
     def __init__(self, verified: Verified) -> None:
         reasons = " ".join(verified.findings.unconfirmed)

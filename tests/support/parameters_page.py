@@ -52,10 +52,9 @@ and gives a *verdict*: pass or fail.
 false witness: a *forced error*.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false.
   Finding a forced error wins a *jackpot* from an account called the *pot*.
-- The *replay's price* is the verifier's fee for the segments that its witness covers. \
-A witness covers only segments of at least two training steps.
-  In a [full audit](../guides/assurance.md), every segment is replayed, but a verifier publishes witnesses only \
-for a sample. The replay's price, which sets the jackpot, then counts only that sample.
+- The *replay's price* sets the size of a jackpot. It is the part of a verifier's fee that pays for the segments \
+that whistleblowers recheck. Those are the audited segments of at least two training steps or, \
+in a [full audit](../guides/assurance.md), a sample of them.
 - A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
 Its *noise profile* measures its rounding noise before training.
 - A *placement* is a set of a task's files that paid *holders* store. \
@@ -83,7 +82,7 @@ From runtime version 7, a worker shows that it is online by renewing a *lease*. 
 If it [goes offline](../design/incentives.md#workers-that-go-offline), the lease expires and it gets no new jobs.
 The times below hold on all presets but `dev`, which has no leases. No vote changes them.
 
-Renewals are free, so a large network spaces them out. \
+Renewals take space in blocks, so a large network has each worker renew less often. \
 Above a certain number of workers in a role, the durations below grow in proportion to the number of workers.
 For example, a lease lasts 1 h with up to 450 solvers, and 2 h with 900.
 

@@ -19,23 +19,19 @@ class Rule(Enum):
     NAMED = "reuse", "repeats a training under its `name`, from other initial weights"
     RESTARTED = (
         "reuse",
-        "may be a restart, and only its random layers differ. If the earlier result was never loaded, other weights "
-        "can differ too",
+        "may be a restart, and differs only in its random layers, or the earlier result was never loaded",
     )
-    OTHER_WEIGHTS = "ask", "may be a restart, but other weights differ too and the result was loaded before"
+    OTHER_WEIGHTS = "ask", "may be a restart, but differs in other weights too, and the earlier result was loaded"
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
-    OTHER_COMPILER = "replay", "might be the same as a training that another release of Solvent or PyTorch compiled"
-    UNDECIDED = (
-        "ask",
-        "is still in doubt after that replay (explained below), and you did not pass the earlier task's id as `name`",
-    )
-    NAME_TAKEN = "ask", "has the `name` of another training"
+    OTHER_COMPILER = "compare", "might repeat a training that another release of Solvent or PyTorch compiled"
+    UNDECIDED = "ask", "might still repeat that training after the comparison"
+    NAME_TAKEN = "ask", "has a `name` that is taken by a training with other data or settings"
     UNPAID = (
         "new",
         "is any other: it has a new `name`, another seed, or is the next model of a seeded ensemble",
     )
 
-    def __init__(self, action: Literal["reuse", "new", "ask", "replay"], condition: str) -> None:
+    def __init__(self, action: Literal["reuse", "new", "ask", "compare"], condition: str) -> None:
         self.action = action
         self.condition = condition
 
