@@ -1446,10 +1446,9 @@ export interface Node { node: number; op: string; attributes: Array<string>; inp
 /**
  * A witness that can still be challenged. `phase` is `window` while whistleblowers can bet, and `revealing` while they
  * reveal their bets. The phase ends at clock height `until`. `commitments` counts the unrevealed bets. `forced` is
- * null until the verifier has revealed its forcing secret, and then says whether the witness under challenge is a
- * forced error. At first, that witness is the one in `witness`. After a forced error, the witness that the verifier
- * claims is true gets a challenge window of its own. `forced` then describes this second witness, and so is false. The
- * field `witness` still shows the forced error.
+ * null until the verifier has revealed its forcing secret. It then says whether the published witness, in the field
+ * `witness`, is a forced error. If it is, the verifier's true witness gets a second challenge window. When that window
+ * opens, `forced` changes to false, and `witness` stays the same.
  */
 export interface OpenWitness { task: string; verifier: string; phase: "window" | "revealing"; until: string; segments: Array<number>; witness: string; jackpot: string; commitments: number; forced: boolean | null }
 
@@ -1810,17 +1809,18 @@ export interface Stage { currentWeight: number; missing: Array<string> }
 export interface Stake { lastSeen: Moment | null; absent: boolean; dueBlocks: DueBlocks | null; stake: string; sessionKey: string | null; active: boolean; earnings: ValidatorEarnings | null }
 
 /**
- * A worker's eligibility in one role. `obstacle` is what keeps it out of ordinary draws, or null. Its ask is `paused`
- * if it missed the deadline to accept a job, or if its lease lapsed. `maxStake` is per job, and null if only the bond
- * limits it.
+ * A worker's eligibility in one role. `obstacle` says why it cannot be drawn for most tasks, or is null. Its ask is
+ * `paused` if it missed the deadline to accept a job, or if its lease lapsed. `maxStake` is per job, and null if only
+ * the bond limits it.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Standing { role: string; obstacle: string | null; paused: boolean; maxStake: string | null; privateTasks: boolean; passedBy: Array<PassedBy> }
 
 /**
  * Network statistics. Fields that need the index are null without one. `paid` is the total paid to workers.
- * `extrinsics`, `events`, `paid` and `slashed` cover the `indexed` blocks. Accounts, tasks and disputes also include
- * those in the state. `clockOffset` is how many seconds the node's system time is ahead of its peers'.
+ * `extrinsics`, `events`, `paid` and `slashed` cover only the `indexed` blocks. The counts in `accounts`, `tasks` and
+ * `disputes` cover those blocks, and also the chain's state. `clockOffset` is how many seconds the node's system time
+ * is ahead of its peers'.
  */
 export interface Statistics { indexed: Indexed | null; extrinsics: number | null; events: number | null; accounts: number | null; tasks: TaskCounts | null; disputes: DisputeCounts | null; paid: string | null; slashed: string | null; chain: string; version: string; genesisHash: string; time: number | null; best: Place; finalized: Place; blockMilliseconds: number | null; issuance: string; treasury: string; hasFaucet: boolean; peers: number; isSyncing: boolean; clockOffset: number; pool: number; workers: { [name: string]: number }; validators: number; sync: SyncState }
 
@@ -1883,12 +1883,13 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
  * none, or if the first task is too far back to be in `lineage`. - `assurance` assumes honest verifiers, and a solver
  * that can be slashed. - `pool` is who could have been drawn to audit the latest proof. It is null before a draw, or
  * if the runtime did not record it. - `shortage` is set while the proof waits for a pool that meets the
- * `requirements`. - `rules` is the runtime version that the task's workers must support. - `readers` is set if the
- * task is private. Its workers are drawn from that allowlist. - `losses` is the blob with the loss of every step, once
- * the solver has attached it. Each loss is a little-endian f32, and an unknown one has all bits set. - `silences` is
- * the result of `tasks_silences`. Once the clock has advanced by 300,000 since settlement, the chain prunes the
- * `program`, `profile`, `requirements` and `proof`, which become null. A node with an index still returns the
- * `payments`.
+ * `requirements`. - `reviewers` may not become the task's solver, because they have checked it. Each was drawn to
+ * verify, or has refuted, the task's profile or a proof that is now void. - `rules` is the runtime version that the
+ * task's workers must support. - `readers` is set if the task is private. Its workers are drawn from that allowlist. -
+ * `losses` is the blob with the loss of every step, once the solver has attached it. Each loss is a little-endian f32,
+ * and an unknown one has all bits set. - `silences` is the result of `tasks_silences`. Once the clock has advanced by
+ * 300,000 since settlement, the chain prunes the `program`, `profile`, `requirements` and `proof`, which become null.
+ * A node with an index still returns the `payments`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
