@@ -7,8 +7,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from solvent.certificates import Verified
-from solvent.certificates.claims import TRAINING, WEIGHTS, examining
-from solvent.certificates.standings import is_fine_tuned
+from solvent.certificates.claims import TRAINING, WEIGHTS, Standing, examining
+from solvent.certificates.findings import Findings
+from solvent.certificates.standings import has_training, is_fine_tuned
 from solvent.ml.certificates.parts import list_first_tasks
 from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
 from solvent.ml.certificates.replaying import Loss, replay_folder
@@ -31,10 +32,13 @@ def answer_options(
     outcome = TaskOutcome()
     with TemporaryDirectory(prefix="solvent-verify-") as scratch, examining(TRAINING):
         if options.source or options.spot_check:
-            with verified.findings.doubting_errors():
+            failure = Findings()
+            with failure.doubting_errors():
                 from solvent.ml.certificates.task_checks import check_task
 
                 outcome = check_task(verified, options, Path(scratch))
+            for doubt in failure.doubts:
+                verified.findings.doubt(_name_unchecked(verified, options), doubt.reason)
         if outcome.has_changed_folder:
             return {}
         measured = dict(outcome.measured)
@@ -44,6 +48,17 @@ def answer_options(
         elif options.base and not (outcome.training and is_fine_tuned(verified.certified)):
             _confirm_base(verified, TensorFinder(verified, options, outcome))
     return measured
+
+
+def _name_unchecked(verified: Verified, options: Options) -> str:
+    """Return the claim that is in doubt if the checks with the reader's task could not finish.
+
+    ``--task`` is the check of a training. A doubt about the weights would hide that a replay ends in them.
+    """
+    if options.source is None or not has_training(verified.certified):
+        return WEIGHTS
+    is_confirmed = verified.findings.get_claim(TRAINING).standing is Standing.CHECKED
+    return WEIGHTS if is_confirmed else TRAINING
 
 
 def _confirm_base(verified: Verified, finder: TensorFinder) -> None:

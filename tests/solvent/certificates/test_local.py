@@ -95,6 +95,18 @@ def test_the_cards_command_verifies_a_local_folder_and_says_what_that_means(fold
     assert [document[key] for key in ("local", "anchored", "genesis", "block")] == [True, False, None, None]
 
 
+def test_a_task_file_that_needs_pytorch_leaves_the_replayed_weights_checked(folder: Path) -> None:
+    file = folder.with_name("train.py")
+    file.write_text("import torch\n\ndef build(): ...\n")
+    script = "import sys; sys.modules.update(torch=None); from solvent.cli.main import main; main()"
+    arguments = ["verify", str(folder), "--json", "--replay", "all", "--task", str(file)]
+    done = subprocess.run([sys.executable, "-c", script, *arguments], capture_output=True, text=True, check=False)
+    document = json.loads(done.stdout)
+    assert (done.returncode, list_standings(document)) == (3, REPLAYED)
+    doubts = {claim["subject"]: claim["unconfirmed"] for claim in document["claims"] if claim["unconfirmed"]}
+    assert doubts == {"training": ["What you asked for needs the module torch. Install the extra [ml]."]}
+
+
 def test_the_verdict_excepts_an_allowed_file(folder: Path) -> None:
     (folder / "config.json").write_text("{}")
     result = run_verify(folder, "--replay", "all", "--allow", "config.json")
