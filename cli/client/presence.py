@@ -10,13 +10,15 @@ from typing import Any
 import click
 
 from solvent.cli.options import JSON, NODE_URL
-from solvent.cli.output import format_amount, print_json, print_table, say
+from solvent.cli.output import explain, format_amount, print_json, print_table, say
 from solvent.client import Client
-from solvent.runtime.pallets import workers
+from solvent.runtime.pallets import system, workers
+from solvent.runtime.pallets.workers import presence
 from solvent.times import show_moment
 
 PAGE_SIZE = 100
 UNKNOWN = "unknown"
+NOT_RECORDED = "not recorded"
 
 
 @click.command(name="workers")
@@ -34,6 +36,7 @@ def list_workers(url: str, as_json: bool) -> None:
         while page["next"] is not None:
             page = client.call("workers_list", None, PAGE_SIZE, page["next"])
             listed += page["items"]
+        note = _explain_unrecorded(client) if not as_json and any(map(_is_unrecorded, listed)) else ""
     if as_json:
         print_json(listed)
         return
@@ -43,13 +46,31 @@ def list_workers(url: str, as_json: bool) -> None:
             print_table("", (role, ">price", ">bond", ">jobs", "status", "last seen"), rows)
         else:
             say(f"No {role} is registered.")
+    explain(note)
+
+
+def _is_unrecorded(worker: dict[str, Any]) -> bool:
+    """Return whether the node says that the chain has no sighting of a worker. An earlier node says nothing."""
+    return "lastSeen" in worker and worker["lastSeen"] is None
+
+
+def _explain_unrecorded(client: Client) -> str:
+    """Say when the chain records that a worker was seen."""
+    is_development = client.read(system.PARAMETERS).block.instant_finality
+    if is_development or client.read(system.RUNTIME_VERSION) < presence.SINCE:
+        return "This chain does not record when workers were last seen."
+    return (
+        "The chain first records a running worker as seen a few blocks after it registers, if the worker supports "
+        f"runtime version {presence.SINCE}."
+    )
 
 
 def _describe_worker(worker: dict[str, Any]) -> tuple[str, ...]:
     status = worker.get("presence", "active" if worker["capacity"] else "paused")
     bond = format_amount(int(worker["bond"]))
     price = f"{int(worker['price']):,}"
-    return worker["account"], price, bond, str(len(worker["jobs"])), status, show_last_seen(worker)
+    last_seen = NOT_RECORDED if _is_unrecorded(worker) else show_last_seen(worker)
+    return worker["account"], price, bond, str(len(worker["jobs"])), status, last_seen
 
 
 @click.command(name="validators")

@@ -10,10 +10,12 @@ from click.testing import CliRunner
 
 from solvent.cli.client import presence, query, validator
 from solvent.cli.worker import status as worker_status
+from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
 from tests.rpc.absences import ABSENTEE, lose_validator, silence_worker
 from tests.rpc.state_node import StateNode
-from tests.runtime.market.presence_market import PresenceMarket
+from tests.runtime.market.market import BOND, SOLVERS
+from tests.runtime.market.presence_market import PRICE, PresenceMarket
 from tests.runtime.pallets.staking.lottery_network import name
 from tests.support.chain import account
 
@@ -48,6 +50,22 @@ def test_all_pages_of_workers_are_listed_with_their_presence(monkeypatch: pytest
     table = run(StateNode(market), query, "workers")
     assert all(f"{worker['account']} {int(worker['price']):,} " in table for worker in listed)
     assert "paused unknown" in run(OlderNode(market), query, "workers")
+
+
+def test_a_worker_that_has_just_registered_is_said_to_be_recorded_soon() -> None:
+    market = PresenceMarket(solvers=0)
+    market.submit(SOLVERS[0], workers.Register(workers.SOLVER, BOND, PRICE, 1))
+    table = run(StateNode(market), query, "workers")
+    assert table.count("active not recorded") == 1
+    assert "a few blocks after it registers" in table
+    market.submit(SOLVERS[0], workers.Declare(workers.SOLVER, 7))
+    assert "record" not in run(StateNode(market), query, "workers")
+
+
+def test_a_chain_without_leases_is_said_not_to_record_its_workers() -> None:
+    table = run(StateNode(PresenceMarket(version=6, runtime=6)), query, "workers")
+    assert table.count("active not recorded") == 2
+    assert table.endswith("This chain does not record when workers were last seen.")
 
 
 def test_a_workers_status_says_that_it_is_silent_until_it_returns(capsys: pytest.CaptureFixture[str]) -> None:
