@@ -60,7 +60,7 @@ def show_quote(run: Run) -> None:
     """Print what a run's rounds cost, how long it may take, and who can read it."""
     quote = run.quote
     _print_stages(run)
-    explain(describe_price(quote.rounds[0][0].offer, run.request))
+    explain(describe_price(quote.rounds[0][0].offer))
     allowlist = show_readers(run)
     explain(*summarize_guarantees(quote.guarantees, FULL_ASSURANCE, is_own_chain(run.client)))
     if isinstance(run.plan, Parts) and len(quote.rounds) > 1 and not run.journal.entries:

@@ -22,7 +22,6 @@ from solvent.ml.submitter.matching.detection_guarantee import (
     describe_guarantees,
     summarize_guarantees,
 )
-from solvent.ml.submitter.matching.market import DEFAULT_PRICE_LIMIT
 from solvent.ml.submitter.pricing.costs import has_pruned_payments, paid_for
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.request import DEFAULT_REQUEST, TASK_OPTIONS, Request
@@ -173,18 +172,18 @@ def describe_part(bundle: Bundle, spec: TaskSpec) -> str:
     return ""
 
 
-def describe_price(offer: Offer, request: Request) -> str:
+def describe_price(offer: Offer) -> str:
     """Say why a task's price limit is above the market's price, if it is. `Needs.obstacle` explains one below it."""
     market_price = offer.needs.going
     limit = offer.spec.price_limit
-    requested = request.price_limit or min(market_price or DEFAULT_PRICE_LIMIT, DEFAULT_PRICE_LIMIT)
-    if limit > requested:
-        purpose = "to help cover its workers' transaction fees"
-        if request.value and offer.spec.steps == 1:  # see `choose_cheapest_audit`
-            purpose += ", or to allow the stake that --value needs"
+    if raised := offer.needs.raised_limit:
+        purposes = {
+            "fees": "to help cover its workers' transaction fees",
+            "stake": "to allow the stake that --value needs",
+        }
         return (
-            f"The task is so small that its price limit is raised from {requested:,} to {limit:,} nano-SOLV per gas, "
-            f"{purpose}."
+            f"The task is so small that its price limit is raised from {raised.requested:,} to {limit:,} nano-SOLV per "
+            f"gas, {purposes[raised.reason]}."
         )
     if market_price is None:
         return "There are too few workers for a market price, so this quote is at the --price-limit."
@@ -263,7 +262,7 @@ def show_estimate(
     for name, value in _get_noted_options(offer, request).items():
         if value:
             explain(TASK_OPTIONS[name].estimate_note.format(value))
-    explain(describe_price(offer, request), needs.int8_advice, needs.obstacle)
+    explain(describe_price(offer), needs.int8_advice, needs.obstacle)
     explain(lacking or _describe_outdated_workers(offer))
     _print_fees(offer, is_private=bool(chosen), shows_gas=is_verbose)
     explain(describe_readers(chosen, keeps_samples_local(offer.bundle)))

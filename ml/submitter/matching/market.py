@@ -7,7 +7,7 @@ or the limit is paid. Verifiers are always paid the limit.
 from __future__ import annotations
 
 from statistics import median_low
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
@@ -60,6 +60,14 @@ def default_price_limit(client: Client) -> int:
     return min(market_price(client) or DEFAULT_PRICE_LIMIT, DEFAULT_PRICE_LIMIT)
 
 
+class RaisedLimit(NamedTuple):
+    """Why a task's price limit is above the requested one."""
+
+    requested: int
+    reason: Literal["fees", "stake"]
+    """What sets the new limit: the workers' transaction fees, or the solver's stake that deters the task's value."""
+
+
 class Needs(NamedTuple):
     """What a task requires of workers, and how far the market meets that."""
 
@@ -83,6 +91,7 @@ class Needs(NamedTuple):
     int8_saving: float = 0.0
     """The share of the gas that int8 would save, if the task could use it and that is worth mentioning."""
     guarantee: Guarantee | None = None
+    raised_limit: RaisedLimit | None = None
 
     @property
     def int8_advice(self) -> str:

@@ -16,6 +16,7 @@ from solvent.ml.submitter.inputs.start_state import choose_start
 from solvent.ml.submitter.matching.detection_guarantee import Guarantee
 from solvent.ml.submitter.matching.market import (
     Needs,
+    RaisedLimit,
     find_int8_saving,
     find_needs,
     has_workers_for_frozen,
@@ -164,6 +165,8 @@ def _size_offer(
             return divided
         return shorten_segments(client, bundle, pools, unsplit, divided, audit_options)
 
+    requested_limit = spec.price_limit
+    limit_for_stake = None
     # The price limit decides who could be drawn, so it is settled first.
     spec, _ = price_covering_fees(client, bundle, spec, replace(options, deterred=0), for_proxies)
     if options.deterred:
@@ -173,7 +176,10 @@ def _size_offer(
         alternatives = []
         for audited_spec, audit_options in unsplit:
             alternatives.append((split(audited_spec, audit_options), audit_options))
+        limit_for_fees = spec.price_limit
         spec, options = choose_cheapest_audit(client, bundle, alternatives, pools)
+        if spec.price_limit > limit_for_fees:
+            limit_for_stake = spec.price_limit
     else:
         spec = split(spec, options)
     spec, estimate = price_covering_fees(client, bundle, spec, options, for_proxies)
@@ -183,6 +189,9 @@ def _size_offer(
     if base_url:  # it may need newer workers, but does not change the price
         needs = find_needs(client, bundle, spec, estimate, replace(options, base_url=base_url), pools)
     needs = needs._replace(base_model=base_model_note, int8_saving=find_int8_saving(client, bundle, spec))
+    if spec.price_limit > requested_limit:
+        is_for_stake = spec.price_limit == limit_for_stake
+        needs = needs._replace(raised_limit=RaisedLimit(requested_limit, "stake" if is_for_stake else "fees"))
     return Offer(bundle, spec, estimate, needs)
 
 
