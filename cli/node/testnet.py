@@ -404,7 +404,7 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
                     children.start(role, *worker_arguments(folder, role, members[number % len(members)].url))
             _welcome(folder, members, clients[FULL].genesis_hash(), workers)
             while not INTERRUPTED.is_set():
-                _fail_if_any_died(children)
+                _handle_exits(children)
                 _rotate_logs(children)
                 say(f"{time.strftime('%H:%M:%S')}  {describe(clients)}")
                 time.sleep(STATUS_SECONDS)
@@ -463,8 +463,8 @@ def _welcome(folder: Path, members: list[Member], genesis_hash: bytes, workers: 
     say("Ctrl-C stops everything.", "")
 
 
-def _fail_if_any_died(children: ChildProcesses) -> None:
-    """Stop the network and exit if a process has ended, unless it is a worker that was told to leave or to stop."""
+def _handle_exits(children: ChildProcesses) -> None:
+    """Continue without a worker that was told to leave or to stop. If any other process has ended, stop and exit."""
     for child in children.dead():
         if child.name in WORKERS and child.process.returncode == 0:
             children.stop(child.name)
@@ -478,7 +478,7 @@ def _wait_until_all_answer(clients: dict[str, Client], children: ChildProcesses)
     deadline = time.monotonic() + START_SECONDS
     waiting = dict(clients)
     while waiting:
-        _fail_if_any_died(children)
+        _handle_exits(children)
         if time.monotonic() > deadline:
             fail(f"{', '.join(waiting)} did not start within {START_SECONDS:.0f} seconds")
         for name, client in list(waiting.items()):

@@ -17,8 +17,8 @@ def test_the_network_continues_without_a_worker_that_has_left(capsys: pytest.Cap
     with ChildProcesses(None) as children:
         node = children.children[testnet.FULL] = Child(testnet.FULL, ["tail", "-f", "/dev/null"], None)
         add_ended_child(children, "solver", 0)
-        testnet._fail_if_any_died(children)
-        testnet._fail_if_any_died(children)
+        testnet._handle_exits(children)
+        testnet._handle_exits(children)
         assert node.running
     assert capsys.readouterr().out == "The solver has stopped. The network continues without it.\n"
 
@@ -29,6 +29,6 @@ def test_any_other_exit_stops_the_network(name: str, code: int, capsys: pytest.C
         node = children.children[testnet.FULL] = Child(testnet.FULL, ["tail", "-f", "/dev/null"], None)
         add_ended_child(children, name, code)
         with pytest.raises(SystemExit):
-            testnet._fail_if_any_died(children)
+            testnet._handle_exits(children)
         assert not node.running
     assert f"{name} exited unexpectedly" in capsys.readouterr().err
