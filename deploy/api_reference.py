@@ -29,8 +29,8 @@ PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "python-a
 BLOCK = re.compile(r"^<!-- entry: ([^\n]*) -->\n.*?^<!-- end -->$", re.MULTILINE | re.DOTALL)
 PUBLIC = "^[^_]"
 LINE_LENGTH = 100
-FIELD = re.compile(r"^:(param|raises|returns?|ivar) ?([^:]*): ", re.MULTILINE)
-"""The start of a Sphinx field in a docstring."""
+FIELD = re.compile(r"^:(param|raises|returns?) ?([^:]*): ", re.MULTILINE)
+"""The start of a Sphinx field in a function's docstring."""
 IVAR = re.compile(r"^:ivar (\w+): (.*(?:\n +.*)*)\n?", re.MULTILINE)
 """A whole ``:ivar`` field: the attribute's name, and its meaning with any continuation lines."""
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -126,7 +126,7 @@ def render_docstring(docstring: str) -> str:
     description, *fields = FIELD.split(text)
     items = []
     for kind, name, meaning in zip(fields[::3], fields[1::3], fields[2::3], strict=True):
-        label = {"param": f"`{name}`", "ivar": f"`{name}`", "raises": f"Raises `{name}`"}.get(kind, "Returns")
+        label = {"param": f"`{name}`", "raises": f"Raises `{name}`"}.get(kind, "Returns")
         items.append(f"- {label}: {' '.join(meaning.split())}")
     return "\n\n".join(filter(None, [description.strip(), "\n".join(items)]))
 
