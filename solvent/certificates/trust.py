@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 
+from solvent.block_hashes import parse_block_hash
 from solvent.certificates.evidence import Evidence, InvalidCertificate, NotChecked, quote, show_hash
 from solvent.certificates.findings import Findings, warn_of_pools
 from solvent.certificates.records import Certified
@@ -14,7 +14,6 @@ from solvent.errors import BadAnswer
 from solvent.runtime.block import header_hash
 
 DAY = 86_400
-HASH_TEXT = re.compile(r"\s*(?:0x)?([0-9a-f]{64})\s*", re.IGNORECASE)
 OWN_HASH = (
     "Passing that hash would show only that the folder agrees with its own chain, which the publisher may have "
     "started. It would not show that a network that you trust settled these weights. Get the hash from that "
@@ -40,10 +39,10 @@ def read_hash(value: bytes | str | None, name: str) -> bytes | None:
         return None
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)
-    match = HASH_TEXT.fullmatch(value) if isinstance(value, str) else None
-    if match is None:
+    parsed = parse_block_hash(value.lower()) if isinstance(value, str) else None  # the prefix may be 0X
+    if parsed is None:
         raise NotChecked(f"`{name}` is {quote(repr(value))}; it must be a hash: 32 bytes, or 0x and 64 hex digits")
-    return bytes.fromhex(match[1])
+    return parsed
 
 
 def validate_origin(evidence: Evidence, genesis: bytes | None, checkpoint: bytes | None, client: Client | None) -> None:

@@ -222,7 +222,7 @@ def test_the_validators_of_a_real_block_must_be_the_chains(network: Settled) -> 
     assert confirm_with_node(forged, site.client, checkpoint, now).certified.chain.validators == 3
 
 
-@pytest.mark.parametrize("form", ["0x{}", "{}", "0X{}\n"])
+@pytest.mark.parametrize("form", ["0x{}", "{}", "0X{}\n", '"0x{}"\r'])
 def test_a_hash_may_be_given_as_text(dev: Settled, form: str) -> None:
     text = form.format(dev.site.genesis.hex())
     assert verify_folder(dev.original, text).ok
