@@ -268,6 +268,6 @@ def _table_of_times(case: Case, results: dict[int, dict[str, float]]) -> Table:
         ]
         lengths = [f"{s / 3600:.1f} h" if (s := length_for(speed, alone, result)) else "-" for speed in (1, 3)]
         rows.append((str(shards), f"{result['workers_s']:.1f}", *paths, *lengths))
-    path_columns = (">steps", ">with merges", ">on a development chain", ">on a testnet", ">faster from", ">3 x from")
+    path_columns = (">steps", ">with merges", ">on a development chain", ">on a testnet", ">break-even", ">threefold")
     title = f"{case.title}: critical path, and the single-worker time above which shards are faster on a testnet"
     return Table(title, ("shards", ">all workers, s", *path_columns), tuple(rows))

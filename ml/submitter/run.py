@@ -157,8 +157,8 @@ class Run:
         self.threads = 1
         """The number of threads that score models."""
         self.patience = 1.0
-        """How long a round waits for its other tasks once enough have finished (`Plan.count_required`), as a multiple
-        of the time that the finished tasks took."""
+        """How long a round waits for its slowest tasks. The wait begins once `Plan.count_required` tasks have finished.
+        With 0.5, the round waits half as long as those tasks took, and then ends without the rest."""
         self._collector = collector.Collector()
 
     # --- Creating and opening a run. Nothing here pays.
@@ -290,7 +290,7 @@ class Run:
     def adopt(self, task: bytes, spec: TaskSpec, earlier: Mapping[bytes, int] | None = None) -> None:
         """Use an existing task as this run's first task, so that it is not paid for again.
 
-        Call this before `start`. The task was submitted outside this run, and need not have reached the chain.
+        Call this before `start`, for a task that was sent outside this run. The task may still be waiting for a block.
         ``earlier`` has the costs of the tasks that it continues, in nano-SOLV, by task id.
         """
         for ancestor, paid in (earlier or {}).items():

@@ -209,7 +209,8 @@ class HoldJson(TypedDict):
 
     ``reason`` is one of:
 
-    - ``stake``, ``rewards``: a validator's stake; the validators' unpaid rewards, in the treasury's account.
+    - ``stake``: a validator's stake.
+    - ``rewards``: the validators' unpaid rewards, which are held in the treasury's account.
     - ``bond``: a worker's or holder's bond.
     - ``task``: a task's escrow.
     - ``tab``, ``prepaid``: transaction fees that are paid at the end of a job, or in advance.

@@ -27,9 +27,9 @@ class OpenWitnessJson(TypedDict):
     """A witness that can still be challenged. ``phase`` is ``window`` while whistleblowers can bet, and ``revealing``
     while they reveal their bets. The phase ends at clock height ``until``. ``commitments`` counts the unrevealed bets.
 
-    ``forced`` is null until the verifier has revealed its forcing secret. It then says whether the published witness,
-    in the field ``witness``, is a forced error. If it is, the verifier's true witness gets a second challenge window.
-    When that window opens, ``forced`` changes to false, and ``witness`` stays the same."""
+    ``witness`` is always the first witness that the verifier published. ``forced`` is null until the verifier has
+    revealed its forcing secret. If ``witness`` was a forced error, ``forced`` is then true, but only until a second
+    challenge window opens for the verifier's true witness. In all other cases it is false."""
 
     task: HashJson
     verifier: AccountJson

@@ -15,7 +15,7 @@ from solvent.formats.model_format import ADAPTER_FILE, PLAIN
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import tasks
 
-RETRIES = "A publisher can run its own workers, and repeat a task until its own verifier is drawn."
+RETRIES = "A dishonest publisher could run its own workers, and repeat a task until its own verifier is drawn."
 UNAUDITED = "it ran without a chain"
 
 

@@ -52,9 +52,9 @@ and gives a *verdict*: pass or fail.
 false witness: a *forced error*.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false.
   Finding a forced error wins a *jackpot* from an account called the *pot*.
-- The *replay's price* sets the size of a jackpot. It is the part of a verifier's fee that pays for the segments \
-that whistleblowers recheck. Those are the audited segments of at least two training steps or, \
-in a [full audit](../guides/assurance.md), a sample of them.
+- The *replay's price* sets the size of a jackpot. It is the verifier's fee for replaying its segments. \
+Segments that are shorter than two training steps do not count. \
+In a [full audit](../guides/assurance.md), only the few segments that whistleblowers recheck count.
 - A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
 Its *noise profile* measures its rounding noise before training.
 - A *placement* is a set of a task's files that paid *holders* store. \
@@ -162,7 +162,8 @@ ROWS = (
     ),
     Row(
         "market.false_verdict_penalty",
-        "share of its fee that a verifier loses if its verdict is not followed by a witness or a dispute",
+        "share of its fee that a verifier loses if it does not back its verdict in time: a pass with a witness, or a "
+        "fail with a dispute",
         PERCENT,
     ),
     Row("market.forced_rarity", "on average, one in this many passed audits has a forced error", NUMBER),

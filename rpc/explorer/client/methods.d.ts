@@ -1175,11 +1175,11 @@ export interface DisputeDetail { dispute: number; task: string; attempt: number;
 export interface DisputeSummary { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; moves: number }
 
 /**
- * The worst pool from which a proof's verifiers were drawn: the one with the lowest share of all verifiers' stake.
- * `required` is the stake that the task asked the pool to have. A draw waits a limited time for that much stake. If
- * `waited_out` is true, a draw went ahead with less, because that time ran out or verifiers' leases had lapsed. Once
- * the task has settled, `replaced` is how many drawn verifiers declined, fell silent, missed a deadline or were
- * refuted.
+ * The pool from which a proof's verifiers were drawn. A proof can have several draws, each from another pool. This is
+ * then the pool that had the lowest share of all verifiers' stake. `required` is the stake that the task asked the
+ * pool to have. A draw waits a limited time for that much stake. If `waited_out` is true, a draw went ahead with less,
+ * because that time ran out or verifiers' leases had lapsed. Once the task has settled, `replaced` is how many drawn
+ * verifiers declined, fell silent, missed a deadline or were refuted.
  */
 export interface DrawnPool { attempt: string; pool: VerifierPool; required: string; waited_out: boolean; replaced: string }
 
@@ -1304,12 +1304,12 @@ export interface HistoryItem { block: string; blockHash: string; time: number | 
 
 /**
  * Held funds, with the reason and the task, placement, dispute or role that it refers to. `reason` is one of: -
- * `stake`, `rewards`: a validator's stake; the validators' unpaid rewards, in the treasury's account. - `bond`: a
- * worker's or holder's bond. - `task`: a task's escrow. - `tab`, `prepaid`: transaction fees that are paid at the end
- * of a job, or in advance. - `commit`, `dispute`, `demand`, `witness`, `chunk`: the deposit for a challenger's
- * commitment, a dispute, a demand, a bet, or a chunk challenge. - `place`: the pay for a placement's holders. -
- * `default`: the part of a slash that pays for storing lost blobs again. - `group`, `join`: the deposit for a named
- * allowlist, or for a request to join one. - `proxy`, `proposal`, `payment`: the deposit for a proxy, a public
+ * `stake`: a validator's stake. - `rewards`: the validators' unpaid rewards, which are held in the treasury's account.
+ * - `bond`: a worker's or holder's bond. - `task`: a task's escrow. - `tab`, `prepaid`: transaction fees that are paid
+ * at the end of a job, or in advance. - `commit`, `dispute`, `demand`, `witness`, `chunk`: the deposit for a
+ * challenger's commitment, a dispute, a demand, a bet, or a chunk challenge. - `place`: the pay for a placement's
+ * holders. - `default`: the part of a slash that pays for storing lost blobs again. - `group`, `join`: the deposit for
+ * a named allowlist, or for a request to join one. - `proxy`, `proposal`, `payment`: the deposit for a proxy, a public
  * proposal, or a request to the treasury. - `governance`: the locked tokens of a voter or a council candidate. -
  * `other`: the node cannot find the reason, for example because it has no index.
  */
@@ -1445,10 +1445,10 @@ export interface Node { node: number; op: string; attributes: Array<string>; inp
 
 /**
  * A witness that can still be challenged. `phase` is `window` while whistleblowers can bet, and `revealing` while they
- * reveal their bets. The phase ends at clock height `until`. `commitments` counts the unrevealed bets. `forced` is
- * null until the verifier has revealed its forcing secret. It then says whether the published witness, in the field
- * `witness`, is a forced error. If it is, the verifier's true witness gets a second challenge window. When that window
- * opens, `forced` changes to false, and `witness` stays the same.
+ * reveal their bets. The phase ends at clock height `until`. `commitments` counts the unrevealed bets. `witness` is
+ * always the first witness that the verifier published. `forced` is null until the verifier has revealed its forcing
+ * secret. If `witness` was a forced error, `forced` is then true, but only until a second challenge window opens for
+ * the verifier's true witness. In all other cases it is false.
  */
 export interface OpenWitness { task: string; verifier: string; phase: "window" | "revealing"; until: string; segments: Array<number>; witness: string; jackpot: string; commitments: number; forced: boolean | null }
 
@@ -1883,13 +1883,13 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
  * none, or if the first task is too far back to be in `lineage`. - `assurance` assumes honest verifiers, and a solver
  * that can be slashed. - `pool` is who could have been drawn to audit the latest proof. It is null before a draw, or
  * if the runtime did not record it. - `shortage` is set while the proof waits for a pool that meets the
- * `requirements`. - `reviewers` may not become the task's solver, because they have checked it. Each was drawn to
- * verify, or has refuted, the task's profile or a proof that is now void. - `rules` is the runtime version that the
- * task's workers must support. - `readers` is set if the task is private. Its workers are drawn from that allowlist. -
- * `losses` is the blob with the loss of every step, once the solver has attached it. Each loss is a little-endian f32,
- * and an unknown one has all bits set. - `silences` is the result of `tasks_silences`. Once the clock has advanced by
- * 300,000 since settlement, the chain prunes the `program`, `profile`, `requirements` and `proof`, which become null.
- * A node with an index still returns the `payments`.
+ * `requirements`. - `reviewers` are accounts that may not become the task's solver, because they have already checked
+ * the task. They are the verifiers and successful challengers of its profile, and those of its void proofs. - `rules`
+ * is the runtime version that the task's workers must support. - `readers` is set if the task is private. Its workers
+ * are drawn from that allowlist. - `losses` is the blob with the loss of every step, once the solver has attached it.
+ * Each loss is a little-endian f32, and an unknown one has all bits set. - `silences` is the result of
+ * `tasks_silences`. Once the clock has advanced by 300,000 since settlement, the chain prunes the `program`,
+ * `profile`, `requirements` and `proof`, which become null. A node with an index still returns the `payments`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */

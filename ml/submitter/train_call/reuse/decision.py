@@ -17,21 +17,21 @@ class Rule(Enum):
 
     REPEATED = "reuse", "repeats a training, from the same initial weights or from its result"
     NAMED = "reuse", "repeats a training under its `name`, from other initial weights"
-    RESTARTED = (
-        "reuse",
-        "may be a restart, and differs only in its random layers, or the earlier result was never loaded",
+    RESTARTED = "reuse", "may be a restart, except as in the next row"
+    OTHER_WEIGHTS = (
+        "ask",
+        "may be a restart of a training whose result was loaded, and differs in more than its random layers",
     )
-    OTHER_WEIGHTS = "ask", "may be a restart, but differs in other weights too, and the earlier result was loaded"
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
-    OTHER_COMPILER = "compare", "might repeat a training that another release of Solvent or PyTorch compiled"
-    UNDECIDED = "ask", "might still repeat that training after the comparison"
+    OTHER_COMPILER = "try both", "resembles a training that another release of Solvent or PyTorch compiled"
+    UNDECIDED = "ask", "resembles such a training, and trying both programs did not show whether it is the same"
     NAME_TAKEN = "ask", "has a `name` that is taken by a training with other data or settings"
     UNPAID = (
         "new",
         "is any other: it has a new `name`, another seed, or is the next model of a seeded ensemble",
     )
 
-    def __init__(self, action: Literal["reuse", "new", "ask", "compare"], condition: str) -> None:
+    def __init__(self, action: Literal["reuse", "new", "ask", "try both"], condition: str) -> None:
         self.action = action
         self.condition = condition
 

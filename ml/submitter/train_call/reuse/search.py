@@ -112,7 +112,7 @@ class RequestedTraining:
         ours = self.identity.fingerprint
         candidates = list(self._list_candidates())
         decision = decide(ours, self.is_named, candidates)
-        if decision.rule.action == "compare":
+        if decision.rule.action == "try both":
             candidates = [self._replay(task) if task in decision.tasks else task for task in candidates]
             decision = decide(ours, self.is_named, candidates)
         if decision.rule is not Rule.OTHER_WEIGHTS:  # which `reuse_task` asks, once this reading of the call is chosen
