@@ -50,7 +50,7 @@ class ChainRefused(SubmitterError):
 
 
 class MarketBusy(ChainRefused):
-    """The market is full for now."""
+    """The chain has too many tasks waiting, and takes no new one for now."""
 
 
 class RunBusy(SubmitterError):

@@ -99,8 +99,8 @@ class Request:
         ),
     )
     """How many segments each verifier replays, besides the initialization. With ``assurance="full"``, the verifiers
-    divide all segments among themselves instead. Workers that check the verifiers (whistleblowers) may then recheck
-    ``audits`` segments of each verifier."""
+    replay all segments between them. This option then has another meaning: how many of each verifier's segments are
+    picked for a second check, by the workers that are called whistleblowers."""
 
     verifiers: int = field(
         default=1,
@@ -125,8 +125,7 @@ class Request:
     )
     """The price that you offer per gas, the unit of computation, in nano-SOLV. The default is the market price, up to
     100. A tiny task might pay its workers less than their transaction fees. Solvent then raises the price to help
-    cover those fees, even if you set it. Solvent may also raise the price of a one-step task, to deter tampering (see
-    ``value`` below): at a higher price, the chain lets a task require a larger stake of its solver."""
+    cover those fees, even if you set it. For a one-step task, the option ``value`` can raise the price too."""
 
     training_blocks: int | None = field(
         default=None,

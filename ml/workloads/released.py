@@ -74,7 +74,7 @@ def train_together(
 ) -> Trained:
     """Train with `Shards` for at most ``max_fee`` nano-SOLV, fees included; call ``tell`` after each merged round.
 
-    To resume, give any of its tasks as `Start.continues`. Raises `SubmitterError`.
+    To resume an earlier training, give any task of that training as `Start.continues`. Raises `SubmitterError`.
     """
     run = resume_shards(me.seed, me.client, division, rule, request, max_fee)
     if run is None:

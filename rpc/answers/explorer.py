@@ -330,7 +330,10 @@ class CandidateJson(ValidatorPresenceJson):
 
 class ValidatorsJson(TypedDict):
     """The current session, and the ``waiting`` candidates, largest stake first. A development chain with one author has
-    no sessions and no finality votes."""
+    no sessions and no finality votes.
+
+    Time is divided into *epochs* of equal length, and a session begins with each epoch's first block. ``epoch`` is the
+    number of the session's epoch. Unlike ``session``, it also counts the epochs that had no blocks."""
 
     hasOneAuthor: bool
     session: int

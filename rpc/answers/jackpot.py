@@ -27,9 +27,11 @@ class OpenWitnessJson(TypedDict):
     """A witness that can still be challenged. ``phase`` is ``window`` while whistleblowers can bet, and ``revealing``
     while they reveal their bets. The phase ends at clock height ``until``. ``commitments`` counts the unrevealed bets.
 
-    ``witness`` is always the first witness that the verifier published. ``forced`` is null until the verifier has
-    revealed its forcing secret. If ``witness`` was a forced error, ``forced`` is then true, but only until a second
-    challenge window opens for the verifier's true witness. In all other cases it is false."""
+    ``witness`` is the first witness that the verifier published. ``forced`` is one of:
+
+    - null: the verifier has not yet revealed whether that witness was a forced error.
+    - true: it was a forced error, and the whistleblowers are revealing their bets.
+    - false: it was no forced error, or a second challenge window has since opened for the verifier's true witness."""
 
     task: HashJson
     verifier: AccountJson

@@ -87,8 +87,8 @@ class VerifierPoolJson(TypedDict):
 
 
 class DrawnPoolJson(TypedDict):
-    """The pool from which a proof's verifiers were drawn. A proof can have several draws, each from another pool. This
-    is then the pool that had the lowest share of all verifiers' stake.
+    """The pool from which a proof's verifiers were drawn. If the proof had several draws, the fields describe the draw
+    whose pool had the lowest share of all verifiers' stake.
 
     ``required`` is the stake that the task asked the pool to have. A draw waits a limited time for that much stake.
     If ``waited_out`` is true, a draw went ahead with less, because that time ran out or verifiers' leases had lapsed.
@@ -389,8 +389,8 @@ class TaskDetailJson(StoredTaskJson):
     - ``pool`` is who could have been drawn to audit the latest proof. It is null before a draw, or if the runtime did
       not record it.
     - ``shortage`` is set while the proof waits for a pool that meets the ``requirements``.
-    - ``reviewers`` are accounts that may not become the task's solver, because they have already checked the task.
-      They are the verifiers and successful challengers of its profile, and those of its void proofs.
+    - ``reviewers`` are accounts that may not become the task's solver, because they have already checked the task. An
+      example is the verifier of an earlier solver's proof.
     - ``rules`` is the runtime version that the task's workers must support.
     - ``readers`` is set if the task is private. Its workers are drawn from that allowlist.
     - ``losses`` is the blob with the loss of every step, once the solver has attached it. Each loss is a little-endian

@@ -91,9 +91,8 @@ class Score:
     :ivar weights_root: The root of a state that has only the model's tensors.
     :ivar dataset: What the folder's publisher calls the data. Nothing proves it.
     :ivar version: The version of the score's JSON file. It determines the formulas of the metrics.
-    :ivar drafts: The texts that the model generated in PyTorch for this score, if the folder has any. The evaluation
-        checked whether the model picks the same tokens with Solvent's exact kernels. All texts are listed, even those
-        that failed this check.
+    :ivar drafts: For a benchmark that generates text, the model first writes each text in PyTorch. The evaluation then
+        checks its tokens with Solvent's exact kernels. These are those texts, including any that failed the check.
     """
 
     certified: Certified

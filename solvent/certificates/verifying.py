@@ -110,8 +110,8 @@ class Verified:
         Paths that you accepted with ``allow`` are listed too.
     :ivar harmless: The other paths that the task did not record, such as the model card and the licence.
     :ivar missing: The files of the tokenizer or processor that the task recorded and the folder lacks.
-    :ivar scores: The settled evaluations of these weights. Each shows only the result of the program that its
-        submitter chose.
+    :ivar scores: The settled evaluations of these weights. An evaluation's submitter chose its program, so a score may
+        not measure what its name says.
     """
 
     folder: Path

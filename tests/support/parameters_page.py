@@ -53,8 +53,7 @@ false witness: a *forced error*.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false.
   Finding a forced error wins a *jackpot* from an account called the *pot*.
 - The *replay's price* sets the size of a jackpot. It is the verifier's fee for replaying its segments. \
-Segments that are shorter than two training steps do not count. \
-In a [full audit](../guides/assurance.md), only the few segments that whistleblowers recheck count.
+[Incentives](../design/incentives.md#the-pot) says which segments count for this price.
 - A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
 Its *noise profile* measures its rounding noise before training.
 - A *placement* is a set of a task's files that paid *holders* store. \
@@ -86,7 +85,7 @@ Renewals take space in blocks, so a large network has each worker renew less oft
 Above a certain number of workers in a role, the durations below grow in proportion to the number of workers.
 For example, a lease lasts 1 h with up to 450 solvers, and 2 h with 900.
 
-| what | blocks | time | grows above |
+| what | blocks | time | for networks of up to |
 |---|---:|---:|---:|
 {presence}
 
@@ -162,8 +161,7 @@ ROWS = (
     ),
     Row(
         "market.false_verdict_penalty",
-        "share of its fee that a verifier loses if it does not back its verdict in time: a pass with a witness, or a "
-        "fail with a dispute",
+        "share of its fee that a verifier loses if it is late to publish its witness, or to dispute a failed segment",
         PERCENT,
     ),
     Row("market.forced_rarity", "on average, one in this many passed audits has a forced error", NUMBER),

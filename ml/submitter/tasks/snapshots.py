@@ -83,7 +83,7 @@ class Snapshot:
     declines: Declines | None = None
     """The solvers that have declined it, until one accepts."""
     silences: tuple[Silence, ...] = ()
-    """The workers that were drawn for the task, but seem to be offline. Each still has to accept or compute its job."""
+    """The workers that the task is waiting for, and that seem to be offline."""
 
     def count_updates(self, steps: int) -> int:
         """Return the number of optimizer updates in the task's first ``steps``."""

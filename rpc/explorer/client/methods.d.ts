@@ -1175,11 +1175,11 @@ export interface DisputeDetail { dispute: number; task: string; attempt: number;
 export interface DisputeSummary { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; moves: number }
 
 /**
- * The pool from which a proof's verifiers were drawn. A proof can have several draws, each from another pool. This is
- * then the pool that had the lowest share of all verifiers' stake. `required` is the stake that the task asked the
- * pool to have. A draw waits a limited time for that much stake. If `waited_out` is true, a draw went ahead with less,
- * because that time ran out or verifiers' leases had lapsed. Once the task has settled, `replaced` is how many drawn
- * verifiers declined, fell silent, missed a deadline or were refuted.
+ * The pool from which a proof's verifiers were drawn. If the proof had several draws, the fields describe the draw
+ * whose pool had the lowest share of all verifiers' stake. `required` is the stake that the task asked the pool to
+ * have. A draw waits a limited time for that much stake. If `waited_out` is true, a draw went ahead with less, because
+ * that time ran out or verifiers' leases had lapsed. Once the task has settled, `replaced` is how many drawn verifiers
+ * declined, fell silent, missed a deadline or were refuted.
  */
 export interface DrawnPool { attempt: string; pool: VerifierPool; required: string; waited_out: boolean; replaced: string }
 
@@ -1446,9 +1446,9 @@ export interface Node { node: number; op: string; attributes: Array<string>; inp
 /**
  * A witness that can still be challenged. `phase` is `window` while whistleblowers can bet, and `revealing` while they
  * reveal their bets. The phase ends at clock height `until`. `commitments` counts the unrevealed bets. `witness` is
- * always the first witness that the verifier published. `forced` is null until the verifier has revealed its forcing
- * secret. If `witness` was a forced error, `forced` is then true, but only until a second challenge window opens for
- * the verifier's true witness. In all other cases it is false.
+ * the first witness that the verifier published. `forced` is one of: - null: the verifier has not yet revealed whether
+ * that witness was a forced error. - true: it was a forced error, and the whistleblowers are revealing their bets. -
+ * false: it was no forced error, or a second challenge window has since opened for the verifier's true witness.
  */
 export interface OpenWitness { task: string; verifier: string; phase: "window" | "revealing"; until: string; segments: Array<number>; witness: string; jackpot: string; commitments: number; forced: boolean | null }
 
@@ -1884,12 +1884,12 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
  * that can be slashed. - `pool` is who could have been drawn to audit the latest proof. It is null before a draw, or
  * if the runtime did not record it. - `shortage` is set while the proof waits for a pool that meets the
  * `requirements`. - `reviewers` are accounts that may not become the task's solver, because they have already checked
- * the task. They are the verifiers and successful challengers of its profile, and those of its void proofs. - `rules`
- * is the runtime version that the task's workers must support. - `readers` is set if the task is private. Its workers
- * are drawn from that allowlist. - `losses` is the blob with the loss of every step, once the solver has attached it.
- * Each loss is a little-endian f32, and an unknown one has all bits set. - `silences` is the result of
- * `tasks_silences`. Once the clock has advanced by 300,000 since settlement, the chain prunes the `program`,
- * `profile`, `requirements` and `proof`, which become null. A node with an index still returns the `payments`.
+ * the task. An example is the verifier of an earlier solver's proof. - `rules` is the runtime version that the task's
+ * workers must support. - `readers` is set if the task is private. Its workers are drawn from that allowlist. -
+ * `losses` is the blob with the loss of every step, once the solver has attached it. Each loss is a little-endian f32,
+ * and an unknown one has all bits set. - `silences` is the result of `tasks_silences`. Once the clock has advanced by
+ * 300,000 since settlement, the chain prunes the `program`, `profile`, `requirements` and `proof`, which become null.
+ * A node with an index still returns the `payments`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
@@ -2012,7 +2012,9 @@ export interface ValidatorEarnings { blocks: number; taskFees: string; transacti
 
 /**
  * The current session, and the `waiting` candidates, largest stake first. A development chain with one author has no
- * sessions and no finality votes.
+ * sessions and no finality votes. Time is divided into *epochs* of equal length, and a session begins with each
+ * epoch's first block. `epoch` is the number of the session's epoch. Unlike `session`, it also counts the epochs that
+ * had no blocks.
  */
 export interface Validators { hasOneAuthor: boolean; session: number; epoch: number; era: number; setId: number; validators: Array<Validator>; waiting: Array<Candidate>; finality: RoundState | null }
 

@@ -20,7 +20,7 @@ class Rule(Enum):
     RESTARTED = "reuse", "may be a restart, except as in the next row"
     OTHER_WEIGHTS = (
         "ask",
-        "may be a restart of a training whose result was loaded, and differs in more than its random layers",
+        "may be a restart, but the earlier result was loaded, and initial weights outside the random layers differ",
     )
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
     OTHER_COMPILER = "try both", "resembles a training that another release of Solvent or PyTorch compiled"
