@@ -99,8 +99,8 @@ class Request:
         ),
     )
     """How many segments each verifier replays, besides the initialization. With ``assurance="full"``, the verifiers
-    replay all segments between them. This option then has another meaning: how many of each verifier's segments are
-    picked for a second check, by the workers that are called whistleblowers."""
+    replay all segments between them. In that case, this number says how many of each verifier's segments may be
+    checked a second time, by a whistleblower."""
 
     verifiers: int = field(
         default=1,

@@ -11,9 +11,11 @@ ThresholdJson = Literal["approve", "majority", "object"]
 
 
 class BoundJson(TypedDict):
-    """A parameter that a referendum can change, with its current ``value`` and its bounds. ``unit`` is ``units`` of
-    balance, ``parts`` per 10^9, ``blocks``, or a plain ``number``. ``shown`` is the formatted value, ``applies`` says
-    when a change takes effect, and ``words`` describes the parameter."""
+    """A parameter that a referendum can change, with its current ``value`` and its bounds. ``shown`` is the
+    formatted value, ``applies`` says when a change takes effect, and ``words`` describes the parameter.
+
+    The field ``unit`` says what the value counts: ``units`` for tokens, ``parts`` for parts per 10^9, ``blocks`` for a
+    duration, or ``number`` for anything else."""
 
     group: str
     name: str
@@ -244,7 +246,8 @@ class VoterJson(TypedDict):
     - ``usable`` is the most that the account can vote with.
     - ``held`` is the amount that the account's ``locks`` tie up. The same tokens can count for several locks.
     - ``pledged`` is the part of ``held`` that comes from the account's bonds rather than from its free balance.
-    - ``delegate`` votes for the account, with ``delegated`` units at ``conviction``.
+    - ``delegate`` is the account that votes on this one's behalf. It does so with the amount in ``delegated``, at the
+      given ``conviction``.
     - ``trusted`` is the units that others have delegated to the account.
     - ``ballot`` lists its council candidates. The ballot locks ``ballotTotal``, and gives each candidate
       ``ballotAmount``.

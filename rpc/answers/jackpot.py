@@ -27,11 +27,11 @@ class OpenWitnessJson(TypedDict):
     """A witness that can still be challenged. ``phase`` is ``window`` while whistleblowers can bet, and ``revealing``
     while they reveal their bets. The phase ends at clock height ``until``. ``commitments`` counts the unrevealed bets.
 
-    ``witness`` is the first witness that the verifier published. ``forced`` is one of:
+    ``witness`` is the first witness that the verifier published. ``forced`` is null until the verifier has revealed
+    whether that witness was a forced error, and then gives the answer.
 
-    - null: the verifier has not yet revealed whether that witness was a forced error.
-    - true: it was a forced error, and the whistleblowers are revealing their bets.
-    - false: it was no forced error, or a second challenge window has since opened for the verifier's true witness."""
+    A forced error leads to a second challenge window, for the verifier's true witness. The chain resets ``forced`` to
+    false when it opens that window."""
 
     task: HashJson
     verifier: AccountJson

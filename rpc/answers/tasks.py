@@ -378,9 +378,10 @@ class SilenceJson(TypedDict):
 
 
 class TaskDetailJson(StoredTaskJson):
-    """A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its model.
-    These three lists need the index. The first fields are those of `TaskSummary`.
+    """A task's on-chain record. The first fields are those of `TaskSummary`.
 
+    - ``disputes`` lists its latest disputes, ``continuedBy`` the latest tasks that continue it, and ``evaluatedBy`` the
+      latest tasks that evaluate its model. All three need the index.
     - ``lineage`` lists up to 32 tasks that this one continues, nearest first. For earlier tasks, call `tasks_get`
       on the last task in that list.
     - ``brought`` describes the uploaded weights from which the training began, such as a pretrained model's. It is null
@@ -428,8 +429,8 @@ class ScoreJson(TypedDict):
 
 
 class TimelineEntryJson(EventJson):
-    """An event of a task. ``kind`` is one of the timeline kinds, and ``attempt`` the assignment that it belongs to.
-    A heartbeat has a step and a loss.
+    """An event of a task. ``kind`` is one of the timeline kinds. ``attempt`` says to which solver's attempt the event
+    belongs. A heartbeat has a step and a loss.
     ``fellSilent`` is set if a worker lost its job by silence, before its deadline."""
 
     kind: str

@@ -91,8 +91,8 @@ class Score:
     :ivar weights_root: The root of a state that has only the model's tensors.
     :ivar dataset: What the folder's publisher calls the data. Nothing proves it.
     :ivar version: The version of the score's JSON file. It determines the formulas of the metrics.
-    :ivar drafts: For a benchmark that generates text, the model first writes each text in PyTorch. The evaluation then
-        checks its tokens with Solvent's exact kernels. These are those texts, including any that failed the check.
+    :ivar drafts: The model's texts, if the score is from a benchmark that generates text. Each text was written in
+        PyTorch, and then checked with Solvent's exact kernels. Texts that failed the check are included.
     """
 
     certified: Certified

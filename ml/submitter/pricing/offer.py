@@ -64,8 +64,8 @@ class Offer(NamedTuple):
 
     @property
     def guarantee(self) -> Guarantee:
-        """What `assurance` rests on: the verifiers that the chain could pick for the task, and the task's requirements.
-        For example, a task may require that these verifiers together have a minimum stake."""
+        """The verifiers that the chain could pick for the task, and what the task requires of its workers. For example,
+        it may require that these verifiers together have a minimum stake. The numbers in `assurance` rest on this."""
         return cast(Guarantee, self.needs.guarantee)
 
 

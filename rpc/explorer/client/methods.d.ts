@@ -339,7 +339,8 @@ export interface MethodTypes {
   "tasks_score": { params: [task: string] | { task: string }; result: Score | null };
   /**
    * List the workers that should accept or compute a task but seem to be offline (silent), and whether they will be
-   * replaced. The chain notices this only for workers of runtime version 7 or later, and never on a development chain.
+   * replaced. The chain notices this only from runtime version 7, and only for workers that support that version. A
+   * development chain never does.
    */
   "tasks_silences": { params: [task: string] | { task: string }; result: Array<Silence> };
   /** List a task's events, oldest first: assignments, heartbeats, proofs, audits, disputes and payments. */
@@ -1071,9 +1072,9 @@ export interface BlockNews { number: string; hash: string; parentHash: string; t
 export interface BlockSummary { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; finalized: boolean; failed: number; events: number }
 
 /**
- * A parameter that a referendum can change, with its current `value` and its bounds. `unit` is `units` of balance,
- * `parts` per 10^9, `blocks`, or a plain `number`. `shown` is the formatted value, `applies` says when a change takes
- * effect, and `words` describes the parameter.
+ * A parameter that a referendum can change, with its current `value` and its bounds. `shown` is the formatted value,
+ * `applies` says when a change takes effect, and `words` describes the parameter. The field `unit` says what the value
+ * counts: `units` for tokens, `parts` for parts per 10^9, `blocks` for a duration, or `number` for anything else.
  */
 export interface Bound { group: string; name: string; value: string; lowest: string; highest: string; unit: string; shown: string; applies: string; words: string }
 
@@ -1446,9 +1447,9 @@ export interface Node { node: number; op: string; attributes: Array<string>; inp
 /**
  * A witness that can still be challenged. `phase` is `window` while whistleblowers can bet, and `revealing` while they
  * reveal their bets. The phase ends at clock height `until`. `commitments` counts the unrevealed bets. `witness` is
- * the first witness that the verifier published. `forced` is one of: - null: the verifier has not yet revealed whether
- * that witness was a forced error. - true: it was a forced error, and the whistleblowers are revealing their bets. -
- * false: it was no forced error, or a second challenge window has since opened for the verifier's true witness.
+ * the first witness that the verifier published. `forced` is null until the verifier has revealed whether that witness
+ * was a forced error, and then gives the answer. A forced error leads to a second challenge window, for the verifier's
+ * true witness. The chain resets `forced` to false when it opens that window.
  */
 export interface OpenWitness { task: string; verifier: string; phase: "window" | "revealing"; until: string; segments: Array<number>; witness: string; jackpot: string; commitments: number; forced: boolean | null }
 
@@ -1876,20 +1877,20 @@ export interface Takings { earned: string; slashed: string; fees: string }
 export interface TaskCounts { total: number; profiling: number; pooled: number; assigned: number; training: number; proved: number; auditing: number; disputed: number; settled: number; failed: number; cancelled: number; expired: number }
 
 /**
- * A task's on-chain record, with its latest disputes, and the latest tasks that continue it or evaluate its model.
- * These three lists need the index. The first fields are those of `TaskSummary`. - `lineage` lists up to 32 tasks that
- * this one continues, nearest first. For earlier tasks, call `tasks_get` on the last task in that list. - `brought`
- * describes the uploaded weights from which the training began, such as a pretrained model's. It is null if there are
- * none, or if the first task is too far back to be in `lineage`. - `assurance` assumes honest verifiers, and a solver
- * that can be slashed. - `pool` is who could have been drawn to audit the latest proof. It is null before a draw, or
- * if the runtime did not record it. - `shortage` is set while the proof waits for a pool that meets the
- * `requirements`. - `reviewers` are accounts that may not become the task's solver, because they have already checked
- * the task. An example is the verifier of an earlier solver's proof. - `rules` is the runtime version that the task's
- * workers must support. - `readers` is set if the task is private. Its workers are drawn from that allowlist. -
- * `losses` is the blob with the loss of every step, once the solver has attached it. Each loss is a little-endian f32,
- * and an unknown one has all bits set. - `silences` is the result of `tasks_silences`. Once the clock has advanced by
- * 300,000 since settlement, the chain prunes the `program`, `profile`, `requirements` and `proof`, which become null.
- * A node with an index still returns the `payments`.
+ * A task's on-chain record. The first fields are those of `TaskSummary`. - `disputes` lists its latest disputes,
+ * `continuedBy` the latest tasks that continue it, and `evaluatedBy` the latest tasks that evaluate its model. All
+ * three need the index. - `lineage` lists up to 32 tasks that this one continues, nearest first. For earlier tasks,
+ * call `tasks_get` on the last task in that list. - `brought` describes the uploaded weights from which the training
+ * began, such as a pretrained model's. It is null if there are none, or if the first task is too far back to be in
+ * `lineage`. - `assurance` assumes honest verifiers, and a solver that can be slashed. - `pool` is who could have been
+ * drawn to audit the latest proof. It is null before a draw, or if the runtime did not record it. - `shortage` is set
+ * while the proof waits for a pool that meets the `requirements`. - `reviewers` are accounts that may not become the
+ * task's solver, because they have already checked the task. An example is the verifier of an earlier solver's proof.
+ * - `rules` is the runtime version that the task's workers must support. - `readers` is set if the task is private.
+ * Its workers are drawn from that allowlist. - `losses` is the blob with the loss of every step, once the solver has
+ * attached it. Each loss is a little-endian f32, and an unknown one has all bits set. - `silences` is the result of
+ * `tasks_silences`. Once the clock has advanced by 300,000 since settlement, the chain prunes the `program`,
+ * `profile`, `requirements` and `proof`, which become null. A node with an index still returns the `payments`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
@@ -1945,8 +1946,8 @@ export interface TaskSpec { salt: string; program: string; init_program: string;
 export interface TaskSummary { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; indexedFrom: string | null }
 
 /**
- * An event of a task. `kind` is one of the timeline kinds, and `attempt` the assignment that it belongs to. A
- * heartbeat has a step and a loss. `fellSilent` is set if a worker lost its job by silence, before its deadline.
+ * An event of a task. `kind` is one of the timeline kinds. `attempt` says to which solver's attempt the event belongs.
+ * A heartbeat has a step and a loss. `fellSilent` is set if a worker lost its job by silence, before its deadline.
  */
 export interface TimelineEntry { block: string; blockHash: string; time: number | null; index: number; extrinsic: number; pallet: string; name: string; fields: { [name: string]: unknown }; kind: string; attempt: number; signer: string | null; extrinsicHash: string | null; step?: number; loss?: number | string; fellSilent?: boolean }
 
@@ -2035,10 +2036,11 @@ export interface VerifierPool { verifiers: string; stake: string; all_verifiers:
 /**
  * An account's votes. - `usable` is the most that the account can vote with. - `held` is the amount that the account's
  * `locks` tie up. The same tokens can count for several locks. - `pledged` is the part of `held` that comes from the
- * account's bonds rather than from its free balance. - `delegate` votes for the account, with `delegated` units at
- * `conviction`. - `trusted` is the units that others have delegated to the account. - `ballot` lists its council
- * candidates. The ballot locks `ballotTotal`, and gives each candidate `ballotAmount`. - `ballotFree` is the clock
- * height at which those tokens would unlock if the ballot were withdrawn now. Null means immediately.
+ * account's bonds rather than from its free balance. - `delegate` is the account that votes on this one's behalf. It
+ * does so with the amount in `delegated`, at the given `conviction`. - `trusted` is the units that others have
+ * delegated to the account. - `ballot` lists its council candidates. The ballot locks `ballotTotal`, and gives each
+ * candidate `ballotAmount`. - `ballotFree` is the clock height at which those tokens would unlock if the ballot were
+ * withdrawn now. Null means immediately.
  */
 export interface Voter { account: string; usable: string; held: string; locks: Array<Lock>; votes: Array<Cast>; delegate: string | null; delegated: string; conviction: number; trusted: string; ballot: Array<string>; ballotAmount: string; ballotTotal: string; ballotFree: string | null; pledged: string }
 

@@ -17,14 +17,14 @@ class Rule(Enum):
 
     REPEATED = "reuse", "repeats a training, from the same initial weights or from its result"
     NAMED = "reuse", "repeats a training under its `name`, from other initial weights"
-    RESTARTED = "reuse", "may be a restart, except as in the next row"
-    OTHER_WEIGHTS = (
-        "ask",
-        "may be a restart, but the earlier result was loaded, and initial weights outside the random layers differ",
-    )
+    RESTARTED = "reuse", "may be a restart"
+    OTHER_WEIGHTS = "ask", "is probably a second training"
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
-    OTHER_COMPILER = "try both", "resembles a training that another release of Solvent or PyTorch compiled"
-    UNDECIDED = "ask", "resembles such a training, and trying both programs did not show whether it is the same"
+    OTHER_COMPILER = (
+        "try both",
+        "could be a repeat, but its program differs because another release of Solvent or PyTorch compiled it",
+    )
+    UNDECIDED = "ask", "could still be a repeat after both programs were tried"
     NAME_TAKEN = "ask", "has a `name` that is taken by a training with other data or settings"
     UNPAID = (
         "new",
