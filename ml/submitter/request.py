@@ -98,9 +98,9 @@ class Request:
             "those on which each verifier is checked.",
         ),
     )
-    """How many segments each verifier replays, besides the initialization. With ``assurance="full"``, the verifiers
-    replay all segments between them. In that case, this number says how many of each verifier's segments may be
-    checked a second time, by a whistleblower."""
+    """How many random segments of each verifier are spot-checked, besides the initialization. Normally the verifier
+    itself replays just those. With ``assurance="full"``, the verifiers replay all segments, and the spot check is a
+    second one, by whistleblowers."""
 
     verifiers: int = field(
         default=1,
@@ -123,8 +123,8 @@ class Request:
             shown_default=(DEFAULT_PRICE_LIMIT, f"the market price, at most {DEFAULT_PRICE_LIMIT}"),
         ),
     )
-    """The price that you offer per gas, the unit of computation, in nano-SOLV. The default is the market price, up to
-    100. A tiny task might pay its workers less than their transaction fees. Solvent then raises the price to help
+    """The price that you offer per gas, the unit of computation, in nano-SOLV. The default is the market price, or 100
+    nano-SOLV if that is less. A tiny task might pay its workers less than their transaction fees. Solvent then raises the price to help
     cover those fees, even if you set it. For a one-step task, the option ``value`` can raise the price too."""
 
     training_blocks: int | None = field(

@@ -177,7 +177,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param certify: a folder for the weights that the model ends with, the trainer's tokenizer, a model card and a
         certificate (docs/guides/certificates.md). Solvent checks that the folder is usable before anything is paid.
     :param include_data: also publish the training rows and the first weights in the ``certify`` folder, so that anybody
-        can replay the training. The inputs of the trainings that this one continues are published too. The folder
+        can replay the training. If it continues earlier trainings, their inputs are published too. The folder
         leaves out the inputs of private tasks, and any weights that are in a base model on the Hugging Face Hub.
     :param local: True trains in this process, on all its cores. A device name such as ``"cuda:1"`` trains on that GPU.
         A local run needs no node, and ignores ``budget``, ``limit``, ``name``, ``account`` and the terms in ``request``

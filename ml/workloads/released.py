@@ -74,7 +74,8 @@ def train_together(
 ) -> Trained:
     """Train with `Shards` for at most ``max_fee`` nano-SOLV, fees included; call ``tell`` after each merged round.
 
-    To resume an earlier training, give any task of that training as `Start.continues`. Raises `SubmitterError`.
+    To resume an earlier training, pass ``request=Request(start=Start(continues=TASK))``, with any task of that
+    training. Raises `SubmitterError`.
     """
     run = resume_shards(me.seed, me.client, division, rule, request, max_fee)
     if run is None:

@@ -142,8 +142,8 @@ def get_task(node: NodeView, task: bytes) -> TaskDetailJson | None:
 @TABLE.method("tasks_silences", task=HASH)
 def get_silences(node: NodeView, task: bytes) -> list[SilenceJson]:
     """List the workers that should accept or compute a task but seem to be offline (silent), and whether they will be
-    replaced. The chain notices this only from runtime version 7, and only for workers that support that version. A
-    development chain never does."""
+    replaced. The list is empty on a development chain, and before runtime version 7. It leaves out workers that do not
+    support version 7."""
     return list_silences(node.ledger, node.ledger.state(), task)
 
 

@@ -223,7 +223,7 @@ def list_presence_rows(state: State) -> Iterator[str]:
     for meaning, blocks, registered in (
         ("a lease", leases.LEASE_BLOCKS, leases.LEASE_BLOCKS // per_worker),
         (
-            "the lease of a worker that runs release 0.4.0 to 0.6.1, and so does not renew",
+            "the lease of a worker that runs release 0.4.0 to 0.6.1; it takes a new one after each expiry",
             leases.LONG_LEASE_BLOCKS,
             leases.LONG_LEASE_BLOCKS // per_worker,
         ),

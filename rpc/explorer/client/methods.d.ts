@@ -339,8 +339,8 @@ export interface MethodTypes {
   "tasks_score": { params: [task: string] | { task: string }; result: Score | null };
   /**
    * List the workers that should accept or compute a task but seem to be offline (silent), and whether they will be
-   * replaced. The chain notices this only from runtime version 7, and only for workers that support that version. A
-   * development chain never does.
+   * replaced. The list is empty on a development chain, and before runtime version 7. It leaves out workers that do
+   * not support version 7.
    */
   "tasks_silences": { params: [task: string] | { task: string }; result: Array<Silence> };
   /** List a task's events, oldest first: assignments, heartbeats, proofs, audits, disputes and payments. */
@@ -349,11 +349,11 @@ export interface MethodTypes {
   "tasks_unsubscribeTimeline": { params: [subscription: string] | { subscription: string }; result: boolean };
   /**
    * List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
-   * The list also has fees that the account paid. Totals count them as fees, not as slashes. For compatibility with
-   * older clients, every fee has the `role` `storage`. The real purpose is in `feeFor`: `storage` (holders' pay),
-   * `bets` (on witnesses) or `duties` (transaction fees of calls that the chain requires of a worker). A transaction
-   * fee is listed only if it was prepaid, deferred to the job's end, or taken from a bond. Those that were paid in the
-   * usual way, at once and from the free balance, are omitted.
+   * The list also has fees that the account paid. They are not part of its slashes. For compatibility with older
+   * clients, every fee has the `role` `storage`. The real purpose is in `feeFor`: `storage` (holders' pay), `bets` (on
+   * witnesses) or `duties` (transaction fees of calls that the chain requires of a worker). A transaction fee is
+   * listed only if it was prepaid, deferred to the job's end, or taken from a bond. Those that were paid in the usual
+   * way, at once and from the free balance, are omitted.
    */
   "workers_earnings": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfEarning };
   /** Return an account's record in each worker role, and its unbonding funds. */
@@ -1094,7 +1094,10 @@ export interface Call { hash: string; pallet: string; call: string; arguments: {
 /** A validator candidate that is not in the active set. Elections skip it while it is `absent`. */
 export interface Candidate { lastSeen: Moment | null; absent: boolean; dueBlocks: DueBlocks | null; account: string; stake: string }
 
-/** An account's vote. Its tokens unlock at clock height `free` if the current result stands. */
+/**
+ * An account's vote. A higher `conviction` makes it count more, and locks its tokens longer. They unlock at clock
+ * height `free` if the current result stands.
+ */
 export interface Cast { referendum: number; aye: boolean; conviction: number; amount: string; free: string }
 
 /**
