@@ -317,7 +317,7 @@ class Client:
         :param pallet: The pallet's name, such as ``"balances"``.
         :param args: The call's argument record, such as ``balances.Transfer(to, amount)``.
         :param tip: An extra fee for priority in the pool, in units. The client adds a random amount below 10,000 units,
-            to tell equal calls apart. The client leaves that amount out for calls that the chain may treat as free or
+            to tell equal calls apart. It adds nothing to the tip of a call that the chain may treat as free or
             as urgent, such as a move in a dispute.
         :param anchor: Make the extrinsic valid only in descendants of this block. Use it if the call would be wrong on
             another fork. By default the extrinsic survives a reorganization.

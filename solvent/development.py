@@ -59,7 +59,8 @@ def dev(base_path: str | os.PathLike[str] | None = None, *, chain: str = "dev") 
     If one of its workers has failed, the call restarts the chain.
 
     :param base_path: the chain's folder; by default that of ``solvent dev``, ``~/.local/share/solvent/CHAIN``.
-    :param chain: the name of the development chain. ``"dev-large"`` has another genesis hash and folder.
+    :param chain: the name of the development chain. ``"dev-large"`` is a second one, with its own genesis hash and
+        folder. Before runtime version 7, its blocks allowed larger programs than those of ``"dev"``.
     :raises DevChainFailed: if another script or node uses the folder, or the chain does not start.
     :raises BadArgument: if ``base_path`` is no path, or ``chain`` is unknown.
     """

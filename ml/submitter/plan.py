@@ -72,8 +72,8 @@ class Job:
     variant: str = ONLY_VARIANT
     """Which of the plan's `Plan.variants` it trains."""
     is_interim: bool = False
-    """Whether the next round may start from this task's result before the task settles. If such a task ends without a
-    model, it is replaced once."""
+    """Whether the next round may start from this task's result before the task settles. If this is true and the task ends
+    without a model, the run submits one more task in its place."""
     checkpoints: tuple[int, ...] = ()
     """Earlier steps whose states are downloaded too. Each must be a multiple of the request's
     ``checkpoint_interval``."""

@@ -98,9 +98,9 @@ class Request:
             "those on which each verifier is checked.",
         ),
     )
-    """How many random segments of each verifier are spot-checked, besides the initialization. Normally the verifier
-    itself replays just those. With ``assurance="full"``, the verifiers replay all segments, and the spot check is a
-    second one, by whistleblowers."""
+    """How many random segments each verifier replays, besides the initialization. With ``assurance="full"``, verifiers
+    replay all segments anyway. ``audits`` is then the number of each verifier's segments that whistleblowers may replay
+    once more, to check the verifier."""
 
     verifiers: int = field(
         default=1,
@@ -124,8 +124,11 @@ class Request:
         ),
     )
     """The price that you offer per gas, the unit of computation, in nano-SOLV. The default is the market price, or 100
-    nano-SOLV if that is less. A tiny task might pay its workers less than their transaction fees. Solvent then raises the price to help
-    cover those fees, even if you set it. For a one-step task, the option ``value`` can raise the price too."""
+    nano-SOLV if that is less. A tiny task might pay its workers less than their transaction fees. Solvent then
+    raises the price to help cover those fees, even if you set it.
+
+    A cheap task cannot require a large stake of its solver. So if a task has only one step, Solvent may also raise its
+    price to allow the stake that the option ``value`` asks for."""
 
     training_blocks: int | None = field(
         default=None,

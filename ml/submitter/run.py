@@ -157,8 +157,9 @@ class Run:
         self.threads = 1
         """The number of threads that score models."""
         self.patience = 1.0
-        """How long a round waits for its slowest tasks. The wait begins once `Plan.count_required` tasks have finished.
-        With 0.5, the round waits half as long as those tasks took, and then ends without the rest."""
+        """A factor that sets how long a round waits for its slowest tasks. The wait begins once `Plan.count_required`
+        tasks have finished. With 0.5, it lasts half as long as those tasks took. The round then ends without the rest.
+        """
         self._collector = collector.Collector()
 
     # --- Creating and opening a run. Nothing here pays.
@@ -303,7 +304,10 @@ class Run:
         vars(self).pop("quote", None)
 
     def start(self, limit: int, covers_fees: bool = True, **extras: str) -> None:
-        """Write the journal with a budget of ``limit`` nano-SOLV, which includes fees if ``covers_fees``."""
+        """Write the journal with a budget of ``limit`` nano-SOLV, which includes fees if ``covers_fees``.
+
+        ``extras`` are further texts to store in the journal.
+        """
         if not self.journal.entries:
             fit_price_limits([self], lambda: self.quote.total - (0 if covers_fees else self.quote.fees) <= limit)
             patiently(self.client, partial(require_node_space, self.client, self._secret_key, self.quote, self.request))

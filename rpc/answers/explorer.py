@@ -322,7 +322,8 @@ class ValidatorJson(ValidatorPresenceJson):
 
 
 class CandidateJson(ValidatorPresenceJson):
-    """A validator candidate that is not in the active set. Elections skip it while it is ``absent``."""
+    """A validator candidate that is not in the active set. It is ``absent`` if it was offline for too long, and has not
+    reported since. Elections skip it meanwhile."""
 
     account: AccountJson
     stake: AmountJson
@@ -333,7 +334,8 @@ class ValidatorsJson(TypedDict):
     no sessions and no finality votes.
 
     Time is divided into *epochs* of equal length, and a session begins with each epoch's first block. ``epoch`` is the
-    number of the session's epoch. Unlike ``session``, it also counts the epochs that had no blocks."""
+    number of the session's epoch. Unlike ``session``, it also counts the epochs that had no blocks. ``era`` counts
+    the periods between elections of validators."""
 
     hasOneAuthor: bool
     session: int

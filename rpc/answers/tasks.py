@@ -257,8 +257,9 @@ class ReportJson(TypedDict):
 
 class ProfileJson(TypedDict):
     """The latest profile of a tolerant task, by ``verifier``. ``distance`` is the divergence that rounding alone causes
-    between replays of the first segment, and ``threshold`` is the tolerance, in parts per 10^9 of the segment's update.
-    Both refer to the ``tensor`` that is closest to failing or, if that is null, to the whole state. ``fit`` is whether
+    between replays of the first segment, and ``threshold`` is the tolerance. Both are in parts per 10^9 of the
+    segment's update.
+    They refer to the ``tensor`` that is closest to failing or, if that is null, to the whole state. ``fit`` is whether
     the noise is small enough for tolerant mode. All four fields are null until the verifier has reported. Its report
     can be disputed before clock height ``until``."""
 

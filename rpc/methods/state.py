@@ -78,6 +78,7 @@ def get_metadata(node: NodeView, at: bytes | None = None) -> MetadataJson:
 
 @TABLE.method("state_getRuntimeVersion", at=optional(HASH))
 def get_runtime_version(node: NodeView, at: bytes | None) -> RuntimeVersionJson:
-    """Return the runtime's name and the versions of its formats. ``system_rules`` has the active runtime version."""
+    """Return the runtime's name and the versions of its formats. Despite this method's name, it does not say which
+    runtime version is active: ``system_rules`` does."""
     state_at(node, at)
     return runtime_version()

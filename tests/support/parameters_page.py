@@ -52,7 +52,7 @@ and gives a *verdict*: pass or fail.
 false witness: a *forced error*.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false.
   Finding a forced error wins a *jackpot* from an account called the *pot*.
-- The *replay's price* sets the size of a jackpot. It is the verifier's fee for replaying its segments. \
+- The *replay's price* is the verifier's fee for replaying its segments. A jackpot is a multiple of that price. \
 [Incentives](../design/incentives.md#the-pot) says which segments count for this price.
 - A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
 Its *noise profile* measures its rounding noise before training.

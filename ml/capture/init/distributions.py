@@ -68,7 +68,8 @@ class Uniform:
 
 @dataclass(frozen=True, slots=True)
 class Normal:
-    """A normal distribution with this mean and standard deviation, for a task file's ``INITIAL``."""
+    """A normal distribution with this mean and standard deviation, from which to draw initial weights. Use it in a
+    task file's variable ``INITIAL`` (docs/reference/models.md#task-files)."""
 
     mean: float
     deviation: float

@@ -58,8 +58,8 @@ class Offer(NamedTuple):
     @property
     def assurance(self) -> tasks.Assurance:
         """How well the task deters cheating. ``detection`` is the chance that a single false segment is caught, and
-        ``loss`` is the stake that the solver then loses. ``deterred`` is the largest gain for which tampering loses
-        money on average, if no verifier colludes."""
+        ``loss`` is the stake that the solver then loses. ``deterred`` is an amount: if a tampered model is worth
+        no more than that to the solver, and no verifier colludes, tampering loses money on average."""
         return self.guarantee.assurance
 
     @property

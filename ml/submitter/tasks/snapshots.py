@@ -73,7 +73,7 @@ class Snapshot:
     is_demanded: bool = False
     """Whether the model has been demanded of the solver on chain, and that demand is still open."""
     update_ends: Sequence[int] = ()
-    """If gradients are accumulated: the steps of the schedule after which the optimizer has updated, if known."""
+    """With gradient accumulation, only some steps end in an optimizer update. This lists those steps, if known."""
     min_speed: float = 0.0
     """The GFLOP/s that its workers must promise, while it waits for a solver."""
     shortage: str = ""

@@ -255,7 +255,10 @@ export interface MethodTypes {
    * `solvent.runtime.merkle.Proof`.
    */
   "state_getReadProof": { params: [keys: Array<string>, at?: string | null] | { keys: Array<string>; at?: string | null }; result: ReadProof };
-  /** Return the runtime's name and the versions of its formats. `system_rules` has the active runtime version. */
+  /**
+   * Return the runtime's name and the versions of its formats. Despite this method's name, it does not say which
+   * runtime version is active: `system_rules` does.
+   */
   "state_getRuntimeVersion": { params: [at?: string | null] | { at?: string | null }; result: RuntimeVersion };
   /** Return the encoded value of a storage key at block `at` (default: the best block), or null if there is none. */
   "state_getStorage": { params: [key: string, at?: string | null] | { key: string; at?: string | null }; result: string | null };
@@ -1091,7 +1094,10 @@ export interface Brought { task: string; root: string; tensors: number | null; b
  */
 export interface Call { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; proxyFor: string | null }
 
-/** A validator candidate that is not in the active set. Elections skip it while it is `absent`. */
+/**
+ * A validator candidate that is not in the active set. It is `absent` if it was offline for too long, and has not
+ * reported since. Elections skip it meanwhile.
+ */
 export interface Candidate { lastSeen: Moment | null; absent: boolean; dueBlocks: DueBlocks | null; account: string; stake: string }
 
 /**
@@ -1627,10 +1633,10 @@ export interface Point { attempt: number; step: number; loss: number | string; b
 
 /**
  * The latest profile of a tolerant task, by `verifier`. `distance` is the divergence that rounding alone causes
- * between replays of the first segment, and `threshold` is the tolerance, in parts per 10^9 of the segment's update.
- * Both refer to the `tensor` that is closest to failing or, if that is null, to the whole state. `fit` is whether the
- * noise is small enough for tolerant mode. All four fields are null until the verifier has reported. Its report can be
- * disputed before clock height `until`.
+ * between replays of the first segment, and `threshold` is the tolerance. Both are in parts per 10^9 of the segment's
+ * update. They refer to the `tensor` that is closest to failing or, if that is null, to the whole state. `fit` is
+ * whether the noise is small enough for tolerant mode. All four fields are null until the verifier has reported. Its
+ * report can be disputed before clock height `until`.
  * - `status`: drawn, accepted, opened, reported, stood, refuted, silent; later releases may add values
  */
 export interface Profile { verifier: string; status: string; fit: boolean | null; tensor: string | null; distance: string | null; threshold: string | null; until: string }
@@ -2018,7 +2024,7 @@ export interface ValidatorEarnings { blocks: number; taskFees: string; transacti
  * The current session, and the `waiting` candidates, largest stake first. A development chain with one author has no
  * sessions and no finality votes. Time is divided into *epochs* of equal length, and a session begins with each
  * epoch's first block. `epoch` is the number of the session's epoch. Unlike `session`, it also counts the epochs that
- * had no blocks.
+ * had no blocks. `era` counts the periods between elections of validators.
  */
 export interface Validators { hasOneAuthor: boolean; session: number; epoch: number; era: number; setId: number; validators: Array<Validator>; waiting: Array<Candidate>; finality: RoundState | null }
 

@@ -15,16 +15,16 @@ from solvent.ml.submitter.train_call.reuse.seeds import NOTHING_DRAWN
 class Rule(Enum):
     """A row of the manual's table of repeated calls: what a call gets, and on which condition."""
 
-    REPEATED = "reuse", "repeats a training, from the same initial weights or from its result"
+    REPEATED = "reuse", "repeats a training, and your model has that training's initial or final weights"
     NAMED = "reuse", "repeats a training under its `name`, from other initial weights"
     RESTARTED = "reuse", "may be a restart"
     OTHER_WEIGHTS = "ask", "is probably a second training"
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
     OTHER_COMPILER = (
         "try both",
-        "could be a repeat, but its program differs because another release of Solvent or PyTorch compiled it",
+        "cannot be compared with an earlier training, because another release of Solvent or PyTorch compiled that one",
     )
-    UNDECIDED = "ask", "could still be a repeat after both programs were tried"
+    UNDECIDED = "ask", "still cannot be compared after both programs were tried"
     NAME_TAKEN = "ask", "has a `name` that is taken by a training with other data or settings"
     UNPAID = (
         "new",
