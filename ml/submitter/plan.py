@@ -72,7 +72,7 @@ class Job:
     variant: str = ONLY_VARIANT
     """Which of the plan's `Plan.variants` it trains."""
     is_interim: bool = False
-    """Whether the next round may start from this task's result before the task settles. If this is true and the task ends
+    """Whether the next round may start from this task's result before the task settles. If so, and the task ends
     without a model, the run submits one more task in its place."""
     checkpoints: tuple[int, ...] = ()
     """Earlier steps whose states are downloaded too. Each must be a multiple of the request's
