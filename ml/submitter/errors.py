@@ -50,7 +50,7 @@ class ChainRefused(SubmitterError):
 
 
 class MarketBusy(ChainRefused):
-    """The chain has too many tasks waiting, and takes no new one for now."""
+    """The chain has fallen too far behind with its tasks, and takes no new one for now."""
 
 
 class RunBusy(SubmitterError):

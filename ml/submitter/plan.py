@@ -73,7 +73,7 @@ class Job:
     """Which of the plan's `Plan.variants` it trains."""
     is_interim: bool = False
     """Whether the next round may start from this task's result before the task settles. If so, and the task ends
-    without a model, the run submits one more task in its place."""
+    without a model while its round still lacks results, the run submits one more task in its place."""
     checkpoints: tuple[int, ...] = ()
     """Earlier steps whose states are downloaded too. Each must be a multiple of the request's
     ``checkpoint_interval``."""

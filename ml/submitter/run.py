@@ -292,6 +292,7 @@ class Run:
         """Use an existing task as this run's first task, so that it is not paid for again.
 
         Call this before `start`, for a task that was sent outside this run. The task may still be waiting for a block.
+        If it has not reached the chain when the run advances, the run sends it and counts it in its budget.
         ``earlier`` has the costs of the tasks that it continues, in nano-SOLV, by task id.
         """
         for ancestor, paid in (earlier or {}).items():

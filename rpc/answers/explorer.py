@@ -148,9 +148,9 @@ class PassedByJson(TypedDict):
 
 
 class StandingJson(TypedDict):
-    """A worker's eligibility in one role. ``obstacle`` says why it cannot be drawn for most tasks, or is null. Its ask
-    is ``paused`` if it missed the deadline to accept a job, or if its lease lapsed. ``maxStake`` is per job, and null
-    if only the bond limits it."""
+    """A worker's eligibility in one role. ``obstacle`` is null, or says why the worker cannot be drawn and names any
+    exception. Its ask is ``paused`` if it missed the deadline to accept a job, or if its lease lapsed. ``maxStake`` is
+    per job, and null if only the bond limits it."""
 
     role: RoleJson
     obstacle: str | None

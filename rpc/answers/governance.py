@@ -222,8 +222,8 @@ class GovernanceJson(TypedDict):
 
 
 class CastJson(TypedDict):
-    """An account's vote. A higher ``conviction`` makes it count more, and locks its tokens longer. They unlock at clock
-    height ``free`` if the current result stands."""
+    """An account's vote. A higher ``conviction`` makes it count more, and locks its tokens longer if its side wins.
+    The tokens unlock at clock height ``free`` if the current result stands."""
 
     referendum: int
     aye: bool

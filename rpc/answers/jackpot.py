@@ -30,8 +30,8 @@ class OpenWitnessJson(TypedDict):
     ``witness`` is the first witness that the verifier published. ``forced`` is null until the verifier has revealed
     whether that witness was a forced error, and then gives the answer.
 
-    A forced error leads to a second challenge window, for the verifier's true witness. The chain resets ``forced`` to
-    false when it opens that window."""
+    Revealing a forced error leads to a second challenge window, for the witness that the verifier claims is true. The
+    chain resets ``forced`` to false before it opens that window."""
 
     task: HashJson
     verifier: AccountJson

@@ -391,8 +391,8 @@ class TaskDetailJson(StoredTaskJson):
     - ``pool`` is who could have been drawn to audit the latest proof. It is null before a draw, or if the runtime did
       not record it.
     - ``shortage`` is set while the proof waits for a pool that meets the ``requirements``.
-    - ``reviewers`` are accounts that may not become the task's solver, because they have already checked the task. An
-      example is the verifier of an earlier solver's proof.
+    - ``reviewers`` are accounts that may not become the task's solver, because they were drawn to check the task, or
+      won a dispute about it. An example is the verifier of an earlier solver's proof.
     - ``rules`` is the runtime version that the task's workers must support.
     - ``readers`` is set if the task is private. Its workers are drawn from that allowlist.
     - ``losses`` is the blob with the loss of every step, once the solver has attached it. Each loss is a little-endian

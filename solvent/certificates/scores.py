@@ -91,8 +91,9 @@ class Score:
     :ivar weights_root: The root of a state that has only the model's tensors.
     :ivar dataset: What the folder's publisher calls the data. Nothing proves it.
     :ivar version: The version of the score's JSON file. It determines the formulas of the metrics.
-    :ivar drafts: The model's texts, if the score is from a benchmark that generates text. The model generated them
-        in PyTorch, and they were then checked with Solvent's exact kernels. Texts that failed the check are included.
+    :ivar drafts: The model's texts, if the score is from a benchmark that generates text and the folder has them. The
+        evaluation checked whether the model picks the same tokens with Solvent's exact kernels as it did in PyTorch.
+        Texts that failed the check are included.
     """
 
     certified: Certified

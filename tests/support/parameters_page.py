@@ -52,8 +52,10 @@ and gives a *verdict*: pass or fail.
 false witness: a *forced error*.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false.
   Finding a forced error wins a *jackpot* from an account called the *pot*.
-- The *replay's price* is the verifier's fee for replaying its segments. A jackpot is a multiple of that price. \
-[Incentives](../design/incentives.md#the-pot) says which segments count for this price.
+- The *replay's price* is the verifier's fee for the segments that its witness covers. \
+A jackpot is a multiple of that price.
+  A witness covers only segments of at least two training steps. \
+In a [full audit](../design/incentives.md#full-audits), it covers only a sample of them.
 - A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
 Its *noise profile* measures its rounding noise before training.
 - A *placement* is a set of a task's files that paid *holders* store. \
@@ -161,7 +163,8 @@ ROWS = (
     ),
     Row(
         "market.false_verdict_penalty",
-        "share of its fee that a verifier loses if it is late to publish its witness, or to dispute a failed segment",
+        "share of its fee that a verifier loses if it is late to publish its witness, or to dispute a failed segment; "
+        "in a full audit, a late witness costs the whole fee",
         PERCENT,
     ),
     Row("market.forced_rarity", "on average, one in this many passed audits has a forced error", NUMBER),

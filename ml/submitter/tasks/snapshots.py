@@ -73,7 +73,8 @@ class Snapshot:
     is_demanded: bool = False
     """Whether the model has been demanded of the solver on chain, and that demand is still open."""
     update_ends: Sequence[int] = ()
-    """With gradient accumulation, only some steps end in an optimizer update. This lists those steps, if known."""
+    """With gradient accumulation, only some steps end in an optimizer update. This lists those steps, if known.
+    They are counted from the start of the schedule, not of the task."""
     min_speed: float = 0.0
     """The GFLOP/s that its workers must promise, while it waits for a solver."""
     shortage: str = ""

@@ -352,11 +352,11 @@ export interface MethodTypes {
   "tasks_unsubscribeTimeline": { params: [subscription: string] | { subscription: string }; result: boolean };
   /**
    * List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
-   * The list also has fees that the account paid. They are not part of its slashes. For compatibility with older
-   * clients, every fee has the `role` `storage`. The real purpose is in `feeFor`: `storage` (holders' pay), `bets` (on
-   * witnesses) or `duties` (transaction fees of calls that the chain requires of a worker). A transaction fee is
-   * listed only if it was prepaid, deferred to the job's end, or taken from a bond. Those that were paid in the usual
-   * way, at once and from the free balance, are omitted.
+   * The list also has fees that the account paid. A fee has the `kind` `slashed`, but totals count it as a fee, not as
+   * a slash. For compatibility with older clients, every fee has the `role` `storage`. The real purpose is in
+   * `feeFor`: `storage` (holders' pay), `bets` (on witnesses) or `duties` (transaction fees of calls that the chain
+   * requires of a worker). A transaction fee is listed only if it was prepaid, deferred to the job's end, or taken
+   * from a bond. Those that were paid in the usual way, at once and from the free balance, are omitted.
    */
   "workers_earnings": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfEarning };
   /** Return an account's record in each worker role, and its unbonding funds. */
@@ -1101,8 +1101,8 @@ export interface Call { hash: string; pallet: string; call: string; arguments: {
 export interface Candidate { lastSeen: Moment | null; absent: boolean; dueBlocks: DueBlocks | null; account: string; stake: string }
 
 /**
- * An account's vote. A higher `conviction` makes it count more, and locks its tokens longer. They unlock at clock
- * height `free` if the current result stands.
+ * An account's vote. A higher `conviction` makes it count more, and locks its tokens longer if its side wins. The
+ * tokens unlock at clock height `free` if the current result stands.
  */
 export interface Cast { referendum: number; aye: boolean; conviction: number; amount: string; free: string }
 
@@ -1457,8 +1457,8 @@ export interface Node { node: number; op: string; attributes: Array<string>; inp
  * A witness that can still be challenged. `phase` is `window` while whistleblowers can bet, and `revealing` while they
  * reveal their bets. The phase ends at clock height `until`. `commitments` counts the unrevealed bets. `witness` is
  * the first witness that the verifier published. `forced` is null until the verifier has revealed whether that witness
- * was a forced error, and then gives the answer. A forced error leads to a second challenge window, for the verifier's
- * true witness. The chain resets `forced` to false when it opens that window.
+ * was a forced error, and then gives the answer. Revealing a forced error leads to a second challenge window, for the
+ * witness that the verifier claims is true. The chain resets `forced` to false before it opens that window.
  */
 export interface OpenWitness { task: string; verifier: string; phase: "window" | "revealing"; until: string; segments: Array<number>; witness: string; jackpot: string; commitments: number; forced: boolean | null }
 
@@ -1819,9 +1819,9 @@ export interface Stage { currentWeight: number; missing: Array<string> }
 export interface Stake { lastSeen: Moment | null; absent: boolean; dueBlocks: DueBlocks | null; stake: string; sessionKey: string | null; active: boolean; earnings: ValidatorEarnings | null }
 
 /**
- * A worker's eligibility in one role. `obstacle` says why it cannot be drawn for most tasks, or is null. Its ask is
- * `paused` if it missed the deadline to accept a job, or if its lease lapsed. `maxStake` is per job, and null if only
- * the bond limits it.
+ * A worker's eligibility in one role. `obstacle` is null, or says why the worker cannot be drawn and names any
+ * exception. Its ask is `paused` if it missed the deadline to accept a job, or if its lease lapsed. `maxStake` is per
+ * job, and null if only the bond limits it.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Standing { role: string; obstacle: string | null; paused: boolean; maxStake: string | null; privateTasks: boolean; passedBy: Array<PassedBy> }
@@ -1894,12 +1894,13 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
  * `lineage`. - `assurance` assumes honest verifiers, and a solver that can be slashed. - `pool` is who could have been
  * drawn to audit the latest proof. It is null before a draw, or if the runtime did not record it. - `shortage` is set
  * while the proof waits for a pool that meets the `requirements`. - `reviewers` are accounts that may not become the
- * task's solver, because they have already checked the task. An example is the verifier of an earlier solver's proof.
- * - `rules` is the runtime version that the task's workers must support. - `readers` is set if the task is private.
- * Its workers are drawn from that allowlist. - `losses` is the blob with the loss of every step, once the solver has
- * attached it. Each loss is a little-endian f32, and an unknown one has all bits set. - `silences` is the result of
- * `tasks_silences`. Once the clock has advanced by 300,000 since settlement, the chain prunes the `program`,
- * `profile`, `requirements` and `proof`, which become null. A node with an index still returns the `payments`.
+ * task's solver, because they were drawn to check the task, or won a dispute about it. An example is the verifier of
+ * an earlier solver's proof. - `rules` is the runtime version that the task's workers must support. - `readers` is set
+ * if the task is private. Its workers are drawn from that allowlist. - `losses` is the blob with the loss of every
+ * step, once the solver has attached it. Each loss is a little-endian f32, and an unknown one has all bits set. -
+ * `silences` is the result of `tasks_silences`. Once the clock has advanced by 300,000 since settlement, the chain
+ * prunes the `program`, `profile`, `requirements` and `proof`, which become null. A node with an index still returns
+ * the `payments`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
