@@ -25,7 +25,7 @@ class Rule(Enum):
         "cannot be compared with an earlier training, because another release of Solvent or PyTorch compiled that one",
     )
     UNDECIDED = "ask", "still cannot be compared after both programs were tried"
-    NAME_TAKEN = "ask", "has a `name` that is taken by a training with other data or settings"
+    NAME_TAKEN = "ask", "has a `name` that is taken by a training with another model, data or settings"
     UNPAID = (
         "new",
         "is any other: it has a new `name`, another seed, or is the next model of a seeded ensemble",
@@ -136,5 +136,6 @@ def _choose_for_match(task: EarlierTask, is_named: bool) -> Rule:
         return Rule.REPEATED
     if is_named:
         return Rule.NAMED
+    # A user who has the result has less reason to restart, so then only the randomly initialised layers may differ.
     was_loaded = bool(task.note.model)
     return Rule.OTHER_WEIGHTS if was_loaded and not task.begins_alike else Rule.RESTARTED
