@@ -74,8 +74,8 @@ class LightClient:
         validate_library()
         self.client, self.genesis_hash = client, genesis_hash
         self.trusted = trusted
-        """The latest verified validator set, together with a finalized block. The set votes on the blocks after that
-        finalized block. `follow` updates this attribute."""
+        """The latest verified validator set, together with a finalized block. Those validators vote on the blocks
+        that follow it. `follow` updates this attribute."""
         self._checkpoint, self._max_age, self._now = checkpoint, max_age_seconds, now
         self._genesis: State | None = None
         self._head: Header | None = None

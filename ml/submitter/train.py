@@ -149,7 +149,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     the same return value. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``. A Lightning
     module can also train without a trainer, as in ``train(module, loader, epochs=3, budget=...)``.
 
-    A call that replaces ``trainer.train()`` or ``fit`` always acts as with ``advance=True``, described below. It takes
+    A call that replaces ``trainer.train()`` or ``fit`` always behaves as if ``advance`` (below) were true. It takes
     the library's own keywords too, such as ``resume_from_checkpoint``, ``datamodule`` and ``ckpt_path``. By default it
     runs one task. In some cases, such as early stopping or a callback of your own, a task ends at each evaluation or
     checkpoint (docs/reference/trainers.md#parts-and-tasks).

@@ -148,8 +148,10 @@ class PassedByJson(TypedDict):
 
 
 class StandingJson(TypedDict):
-    """A worker's eligibility in one role. ``obstacle`` is null, or says why the worker cannot be drawn and names any
-    exception. Its ask is ``paused`` if it missed the deadline to accept a job, or if its lease lapsed. ``maxStake`` is
+    """A worker's eligibility in one role. ``obstacle`` is null, or says why the worker cannot be drawn. If it can still
+    be drawn for some tasks, the text says which.
+
+    Its ask is ``paused`` if it missed the deadline to accept a job, or if its lease lapsed. ``maxStake`` is
     per job, and null if only the bond limits it."""
 
     role: RoleJson

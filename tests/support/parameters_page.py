@@ -231,7 +231,7 @@ def list_presence_rows(state: State) -> Iterator[str]:
             leases.LONG_LEASE_BLOCKS // per_worker,
         ),
         (
-            "between the renewals of a worker with jobs",
+            "the time between the renewals of a worker with jobs",
             leases.BUSY_BLOCKS,
             leases.BUSY_BLOCKS * leases.BUSY_RENEWALS_PER_BLOCK,
         ),

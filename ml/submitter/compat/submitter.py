@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 class SubmittedTask:
     """A task on chain; ``name`` is its id.
 
-    If the task is private and a worker has left its group of readers, polling the task rotates its encryption keys.
+    If a worker has left the group of a private task's readers, polling that task replaces the task's encryption keys.
     """
 
     name: bytes

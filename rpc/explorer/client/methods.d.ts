@@ -1819,9 +1819,9 @@ export interface Stage { currentWeight: number; missing: Array<string> }
 export interface Stake { lastSeen: Moment | null; absent: boolean; dueBlocks: DueBlocks | null; stake: string; sessionKey: string | null; active: boolean; earnings: ValidatorEarnings | null }
 
 /**
- * A worker's eligibility in one role. `obstacle` is null, or says why the worker cannot be drawn and names any
- * exception. Its ask is `paused` if it missed the deadline to accept a job, or if its lease lapsed. `maxStake` is per
- * job, and null if only the bond limits it.
+ * A worker's eligibility in one role. `obstacle` is null, or says why the worker cannot be drawn. If it can still be
+ * drawn for some tasks, the text says which. Its ask is `paused` if it missed the deadline to accept a job, or if its
+ * lease lapsed. `maxStake` is per job, and null if only the bond limits it.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Standing { role: string; obstacle: string | null; paused: boolean; maxStake: string | null; privateTasks: boolean; passedBy: Array<PassedBy> }
