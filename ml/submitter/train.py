@@ -184,8 +184,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         that concern workers and prices. The same program, data, first weights and seed give the same bits on every
         supported machine. A killed run resumes (docs/guides/local.md).
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
-        in a task file (docs/reference/models.md); ``matmul="int8"`` for cheaper linear layers
-        (docs/guides/int8.md); ``features`` and ``mapped`` (docs/guides/private-data.md).
+        in a task file (docs/reference/models.md); ``matmul="int8"`` for cheaper linear layers (docs/guides/int8.md);
+        ``features`` and ``mapped`` (docs/guides/private-data.md).
     :raises BudgetExceeded: if the price exceeds ``budget`` or ``limit``, or you decline it.
     :raises NoResult: if the task ends without a model, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.

@@ -258,10 +258,9 @@ class ReportJson(TypedDict):
 class ProfileJson(TypedDict):
     """The latest profile of a tolerant task, by ``verifier``. ``distance`` is the divergence that rounding alone causes
     between replays of the first segment, and ``threshold`` is the tolerance. Both are in parts per 10^9 of the
-    segment's update.
-    They refer to the ``tensor`` that is closest to failing or, if that is null, to the whole state. ``fit`` is whether
-    the noise is small enough for tolerant mode. All four fields are null until the verifier has reported. Its report
-    can be disputed before clock height ``until``."""
+    segment's update. They refer to the ``tensor`` that is closest to failing or, if that is null, to the whole state.
+    ``fit`` is whether the noise is small enough for tolerant mode. All four fields are null until the verifier has
+    reported. Its report can be disputed before clock height ``until``."""
 
     verifier: AccountJson
     status: Annotated[str, Word(ProfileStatus)]
@@ -431,8 +430,8 @@ class ScoreJson(TypedDict):
 
 class TimelineEntryJson(EventJson):
     """An event of a task. ``kind`` is one of the timeline kinds. ``attempt`` says to which solver's attempt the event
-    belongs. A heartbeat has a step and a loss.
-    ``fellSilent`` is set if a worker lost its job by silence, before its deadline."""
+    belongs. A heartbeat has a step and a loss. ``fellSilent`` is set if a worker lost its job by silence, before its
+    deadline."""
 
     kind: str
     attempt: int

@@ -121,12 +121,11 @@ def _render_takings(totals: Takings | None) -> TakingsJson | None:
 @TABLE.method("workers_earnings", account=ACCOUNT, limit=LIMIT, cursor=CURSOR)
 def list_earnings(node: NodeView, account: bytes, limit: int | None, cursor: bytes | None) -> PageJson[EarningJson]:
     """List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
-    The list also has fees that the account paid. A fee has the ``kind`` ``slashed``, but totals count it as a fee,
-    not as a slash. For compatibility with older clients, every fee has the ``role`` ``storage``. The real purpose is in
+    The list also has fees that the account paid. A fee has the ``kind`` ``slashed``, but totals count it as a fee, not
+    as a slash. For compatibility with older clients, every fee has the ``role`` ``storage``. The real purpose is in
     ``feeFor``: ``storage`` (holders' pay), ``bets`` (on witnesses) or ``duties`` (transaction fees of calls that the
-    chain requires of a worker).
-    A transaction fee is listed only if it was prepaid, deferred to the job's end, or taken from a bond. Those that were
-    paid in the usual way, at once and from the free balance, are omitted."""
+    chain requires of a worker). A transaction fee is listed only if it was prepaid, deferred to the job's end, or taken
+    from a bond. Those that were paid in the usual way, at once and from the free balance, are omitted."""
     indexes = require_index(node)
 
     def show(key: bytes, _: bytes) -> EarningJson:

@@ -91,9 +91,9 @@ class Score:
     :ivar weights_root: The root of a state that has only the model's tensors.
     :ivar dataset: What the folder's publisher calls the data. Nothing proves it.
     :ivar version: The version of the score's JSON file. It determines the formulas of the metrics.
-    :ivar drafts: The texts that the model generated for a benchmark, if the folder has any. The
-        evaluation checked whether the model picks the same tokens with Solvent's exact kernels as it did in PyTorch.
-        Texts that failed the check are included.
+    :ivar drafts: The texts that the model generated for a benchmark, if the folder has any. The evaluation checked
+        whether the model picks the same tokens with Solvent's exact kernels as it did in PyTorch. Texts that failed the
+        check are included.
     """
 
     certified: Certified

@@ -37,8 +37,8 @@ class Submitted:
     :ivar block_number: The height of ``anchor``.
     :ivar death: The first height at which it can no longer be included.
     :ivar anchor: The hash of the block that it was signed for. Only descendants of that block can include it.
-    :ivar after: The hash of the node's best block when the extrinsic was signed, so that a search for the
-        extrinsic can begin after it; empty if unknown.
+    :ivar after: The hash of the node's best block when the extrinsic was signed, so that a search for the extrinsic can
+        begin after it; empty if unknown.
     """
 
     hash: bytes
