@@ -59,6 +59,8 @@ settings.load_profile("solvent")
 NO_CONSTANTS = Constants()
 providers._get_local_constants = lambda: NO_CONSTANTS
 
+YOUNG_COLLECTIONS = 100
+"""Collections of young objects between two of all objects. With Python's 10, a growing chain is walked too often."""
 
 os.environ.setdefault(DRAFT_VARIABLE, "1")  # tests run the code in runtime/, unless they ask for `sealed_only`
 os.environ.setdefault(DRAFT_NAME_VARIABLE, "tests")  # or an edit of a comment in runtime/ would change every draw
@@ -137,9 +139,16 @@ def pytest_collection() -> Generator[None, object, object]:
     try:
         return (yield)
     finally:
-        gc.collect()
         gc.freeze()
+        gc.set_threshold(*gc.get_threshold()[:2], YOUNG_COLLECTIONS)
         gc.enable()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _frozen_survivors() -> None:
+    """What outlives a test file, such as a library that it imported late, mostly lives until the end too."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(scope="session", autouse=True)
