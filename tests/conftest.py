@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import fcntl
 import gc
 import os
+import sys
 from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Any
@@ -93,6 +95,22 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if collection_path.match("test_*.py") and not required <= read_markers(collection_path):
         return True
     return None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, Any, Any]:
+    """In a new checkout, let one pytest-xdist worker rewrite a file's assertions. The others wait for its bytecode."""
+    if not isinstance(collector, pytest.Module) or sys.dont_write_bytecode or has_bytecode(collector.path):
+        return (yield)
+    with collector.path.open("rb") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        if has_bytecode(collector.path):
+            fcntl.flock(file, fcntl.LOCK_UN)
+        return (yield)
+
+
+def has_bytecode(path: Path) -> bool:
+    return any(path.with_name("__pycache__").glob(f"{path.stem}.*-pytest-*.pyc"))
 
 
 def pytest_collectstart(collector: pytest.Collector) -> None:
