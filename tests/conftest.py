@@ -17,6 +17,7 @@ from hypothesis.internal.constants_ast import Constants
 
 from solvent.ml import progress
 from solvent.ml.capture.host import child_process
+from solvent.ml.training import local
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 from tests.support import seeds, warm
@@ -188,4 +189,5 @@ def _warm_captures() -> Iterator[None]:
         patches.setattr(progress, "LOG_PATIENCE", float("inf"))
         patches.setattr(progress, "REPEAT_SECONDS", float("inf"))
         patches.setattr(progress, "SILENCE_SECONDS", float("inf"))
+        patches.setattr(local, "TIMED_SECONDS", warm.TIMED_SECONDS)
         yield

@@ -15,9 +15,12 @@ from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
+from solvent.ml.training import local
 from tests.support.seeds import seed_generators, seed_secrets
 
 DEVNULL, PIPE = subprocess.DEVNULL, subprocess.PIPE
+TIMED_SECONDS = 0.02
+"""How long tests time a step for a forecast. Users wait half a second, for a precision that no test needs."""
 _PROCESSES = multiprocessing.get_context("forkserver")
 _PROCESSES.set_forkserver_preload(["tests.support.warm_libraries"])
 
@@ -76,6 +79,7 @@ def _run_into(
 def _run(arguments: list[str], environment: dict[str, str], paths: list[Path], seed: str) -> None:
     seed_generators(seed)
     seed_secrets(seed)
+    local.TIMED_SECONDS = TIMED_SECONDS
     os.environ.clear()
     os.environ.update(environment)
     for number, path in enumerate(paths, 1):
