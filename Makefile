@@ -100,8 +100,9 @@ verifier-page: $(SOLVENT)  ## Build the page that verifies a model in a browser 
 screenshots: $(DEV)  ## Take the manual's screenshots of the explorer, with Chromium
 	$(AS_USERS) $(BIN)/python -m tests.explorer.screenshots docs/images
 
+# A third worker uses the core that tests of sockets leave while they wait.
 test: $(DEV)  ## Run the fast tests (a few minutes on two cores)
-	$(PYTEST) -n 2 --dist worksteal -m "not extended and not story and not slow"
+	$(PYTEST) -n 3 --dist worksteal -m "not extended and not story and not slow"
 
 test-all: test test-extended test-stories  ## Run the fast, extended and end-to-end tests
 
