@@ -32,6 +32,7 @@ def test_a_suite_holds_every_operator_and_a_training(suite: cross_suite.Suite) -
     assert suite.locate(b"\xff" + suite.expected[1:]) == "operators, value 0 that is read, byte 0 of 38400"
 
 
+@pytest.mark.extended
 def test_a_recording_computes_what_it_records(suite: cross_suite.Suite) -> None:
     again = cross_suite.record(True, silent)
     assert again.file == suite.file
