@@ -128,8 +128,9 @@ test-gpu-slow: $(DEV) $(GPU)  ## Compile the GPU kernels for older and newer arc
 test-cluster: $(DEV) $(CLUSTER)  ## Test workers on a Dask cluster; installs Dask
 	$(AS_USERS) $(PYTEST) -n 2 --dist worksteal -m "not slow$(AND_TIER)" tests/cluster
 
+# The ordinary stories wait for blocks most of the time. tests/conftest.py puts the long ones first.
 test-stories: $(DEV)  ## Run the end-to-end tests, with nodes and workers as processes
-	$(AS_USERS) $(PYTEST) -n 3 --dist loadfile -m "story and not slow$(AND_TIER)"
+	$(AS_USERS) $(PYTEST) -n $(if $(filter ordinary,$(TIER)),5,3) --dist loadfile --no-loadscope-reorder -m "story and not slow$(AND_TIER)"
 
 test-finetuning: $(DEV) $(FINETUNING)  ## Test Transformers, TRL, Sentence Transformers and Lightning; installs them
 	$(PYTEST) -n 2 --dist loadfile -m "not slow$(AND_TIER)" tests/finetuning

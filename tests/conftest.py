@@ -21,7 +21,14 @@ from solvent.ml.training import local
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 from tests.support import seeds, warm
-from tests.support.tiers import except_cases, find_marking_mistake, find_required_markers, read_markers
+from tests.support.tiers import (
+    LONG_STORIES,
+    ROOT,
+    except_cases,
+    find_marking_mistake,
+    find_required_markers,
+    read_markers,
+)
 
 # pytest shows the values of a failed assertion only in test files, and in these support modules.
 pytest.register_assert_rewrite(
@@ -149,6 +156,13 @@ def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
         if mistake := find_marking_mistake(case.path, {mark.name for mark in case.iter_markers()}):
             pytest.fail(f"{case.name}: {mistake}", pytrace=False)
     return made
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Start the long stories first, so that no worker is left alone with one at the end."""
+    if "story" in find_required_markers(config.getoption("markexpr")):
+        ranks = {ROOT / name: rank for rank, name in enumerate(LONG_STORIES)}
+        items.sort(key=lambda item: ranks.get(item.path, len(ranks)))
 
 
 @pytest.hookimpl(wrapper=True)

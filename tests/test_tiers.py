@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.source_tree import PACKAGES, by_folder
-from tests.support.tiers import ROOT, find_marking_mistake, get_folder
+from tests.support.tiers import LONG_STORIES, ROOT, find_marking_mistake, get_folder, read_markers
 
 SLOWER = re.compile(r"mark\.(story|slow|extended(?!\(except_cases))\b")
 IMPORT = re.compile(r"^(?:from|import) (solvent[\w.]*)(?: import (\([^)]*\)|.*))?", re.MULTILINE)
@@ -88,3 +88,7 @@ def test_marks_that_would_put_a_test_into_the_wrong_step_are_found(tmp_path: Pat
 @pytest.mark.parametrize("file", WHOLE_TASKS)
 def test_a_task_is_trained_audited_and_disputed_among_the_fast_tests(file: str) -> None:
     assert WHOLE_TASKS[file] in fast_tests(ROOT / "tests" / "scenarios" / file)
+
+
+def test_the_files_that_start_first_have_stories() -> None:
+    assert [name for name in LONG_STORIES if "story" not in read_markers(ROOT / name)] == []

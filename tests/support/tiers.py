@@ -13,6 +13,20 @@ ROOT = Path(__file__).resolve().parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
 OWN_FOLDERS = [name for name in PROJECT["tool"]["pytest"]["ini_options"]["norecursedirs"] if name.startswith("tests/")]
 MARKERS = ("extended", "story", "thorough", "slow")
+LONG_STORIES = (
+    "tests/scenarios/test_demo.py",
+    "tests/cli/task/test_verify.py",
+    "tests/solvent/test_guides.py",
+    "tests/node/test_network.py",
+    "tests/compat/test_workers.py",
+    "tests/compat/test_continuing.py",
+    "tests/scenarios/test_processes.py",
+    "tests/test_wheel.py",
+    "tests/ml/submitter/pricing/test_assurance.py",
+    "tests/compat/test_sockets.py",
+    "tests/cli/client/test_setup.py",
+)
+"""The files whose ordinary stories take longest, from the longest down."""
 
 
 def get_folder(path: Path) -> str:
