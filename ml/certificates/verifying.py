@@ -22,8 +22,8 @@ def verify_by_replay(
 ) -> Verified:
     """Verify a folder by computing all its tasks and scores again, as ``solvent verify --replay all`` does.
 
-    That shows only that the folder's programs, on its stated inputs, give its files. The training stays the publisher's
-    word. The other parameters and the errors are those of `solvent.verify_folder`.
+    That shows only that the folder's programs, on its stated inputs, give its files. It does not show that they are
+    the training that the publisher describes. The other parameters and the errors are those of `solvent.verify_folder`.
 
     :param base: The base model, if the folder leaves it out: a file, a folder, or a hub name to download.
     :param threads: Default: one for each core.

@@ -72,8 +72,8 @@ class Job:
     variant: str = ONLY_VARIANT
     """Which of the plan's `Plan.variants` it trains."""
     is_interim: bool = False
-    """Whether the next round may start from this task's result before the task settles. If so, and the task ends
-    without a model while its round still lacks results, the run submits one more task in its place."""
+    """Whether the next round may start from this task's result before the task settles. Such a task is replaced
+    once if it ends without a model, unless its round already has enough results."""
     checkpoints: tuple[int, ...] = ()
     """Earlier steps whose states are downloaded too. Each must be a multiple of the request's
     ``checkpoint_interval``."""

@@ -127,8 +127,8 @@ class Request:
     nano-SOLV if that is less. A tiny task might pay its workers less than their transaction fees. Solvent then
     raises the price to help cover those fees, even if you set it.
 
-    A cheap task cannot require a large stake of its solver. So if a task has only one step, Solvent may also raise its
-    price to allow the stake that the option ``value`` asks for."""
+    A task's price limits the stake that it can require of its solver. If a task of only one step is too cheap for the
+    stake that the option ``value`` asks for, Solvent may raise its price too."""
 
     training_blocks: int | None = field(
         default=None,

@@ -199,7 +199,7 @@ class SegmentJson(TypedDict):
 
     - ``largest``: it has one of the largest updates.
     - ``standstill``: it precedes a segment whose update is zero.
-    - ``refuted``: a verifier's report on it, or its verdict that the segment is correct, was refuted.
+    - ``refuted``: a verifier reported on it or called it correct, and that claim was refuted.
     """
 
     segment: int

@@ -1776,7 +1776,7 @@ export interface Seat { holder: string; signed: boolean }
  * the task has one. `firstStep` is a position in the task's schedule. In a tolerant task, `magnitude` is the size of
  * the segment's update, as the solver claims it. If every verifier must audit the segment, `required` gives the
  * reason: - `largest`: it has one of the largest updates. - `standstill`: it precedes a segment whose update is zero.
- * - `refuted`: a verifier's report on it, or its verdict that the segment is correct, was refuted.
+ * - `refuted`: a verifier reported on it or called it correct, and that claim was refuted.
  */
 export interface Segment { segment: number; firstStep: number; steps: number; start: string | null; end: string; magnitude: number | string | null; required: string | null; passedBy: Array<string>; failedBy: Array<string> }
 
