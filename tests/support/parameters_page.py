@@ -32,9 +32,9 @@ A network starts from a *preset*, a named set of values: `dev`, `testnet`, `cana
 Its *genesis file*, which defines the first block, can override a value, as in \
 `"parameters": {{"blobs": {{"receipts": 2}}}}`, and \
 [votes](../guides/governance.md) can change some later.
-Upgrades of the *runtime*, the chain's rules, have changed some values. \
 This page has the values that a new network gets. \
-The source folder `runtime/` lists the first release's values, and applies those changes to them.
+In the source code, the presets list the first release's values, \
+and each upgrade of the *runtime*, the chain's rules, may change some.
 
 The chain counts time in blocks. This page converts them to rounded times: on `testnet`, 300 blocks of 2 s are 10 min.
 A real deadline is usually later than the table says. Most deadlines add time for the task's size, \
