@@ -85,7 +85,8 @@ class Cluster(Compute):
         """Machine -> why it failed its test, and when."""
         self._trouble = ""
         self._held: frozenset[bytes] | None = None
-        self._cleaned: frozenset[bytes] | None = None
+        """The worker's tasks. None until its first turn, and nothing is deleted before then."""
+        self._is_cleaning_due = False
         self._stop = threading.Event()
 
     @property
@@ -99,8 +100,12 @@ class Cluster(Compute):
         return Supply(len(machines), slots, speed, max(memory), sum(memory), self._trouble)
 
     def hold(self, task_ids: Collection[bytes]) -> None:
+        # Noted here, since a task may begin and end between two looks.
+        may_have_ended = self._held is None or not self._held.union(self._allocations).issubset(task_ids)
         super().hold(task_ids)
         self._held = frozenset(task_ids)
+        if may_have_ended:
+            self._is_cleaning_due = True
 
     def allocate(self, task_id: bytes) -> Allocation:
         return RemoteAllocation(self, task_id)
@@ -218,11 +223,10 @@ class Cluster(Compute):
             self._unfit[address] = reason, time.monotonic()
 
     def _clean(self) -> None:
-        current_tasks = self._held
-        if current_tasks is not None and (current_tasks != self._cleaned or self._trouble):
-            for task_id in self.storage.list_tasks() - current_tasks - set(self._allocations):
+        if self._held is not None and (self._is_cleaning_due or self._trouble):
+            self._is_cleaning_due = False  # first, so that a task that ends meanwhile gets the next cleaning
+            for task_id in self.storage.list_tasks() - self._held - set(self._allocations):
                 (self.storage / task_id.hex()).delete()
-            self._cleaned = current_tasks
 
 
 def _is_stuck(worker: dict[str, Any]) -> bool:
