@@ -1,16 +1,19 @@
-"""A worker deletes the tensors of its ended tasks from the shared storage, whenever they end."""
+"""A worker deletes the tensors of its ended tasks from the shared storage. It keeps all others."""
 
 from __future__ import annotations
 
 import io
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
 
-from solvent.ml.workers.cluster.coordinator import Cluster
+from solvent.ml.workers.cluster import coordinator
+from solvent.ml.workers.cluster.coordinator import CLEANING_SECONDS, Cluster
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
 from solvent.ml.workers.telemetry.event_log import EventLog
 from tests.cluster.conftest import Dask
@@ -27,6 +30,14 @@ def cluster(scheduler: Dask, tmp_path: Path) -> Iterator[Cluster]:
     opened.look()
     with closing(opened.client):
         yield opened
+
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    """The cluster's clock, which moves only when a test adds to ``now``."""
+    stopped = SimpleNamespace(now=time.monotonic(), monotonic=lambda: stopped.now)
+    monkeypatch.setattr(coordinator, "time", stopped)
+    return stopped
 
 
 def store_tensor(cluster: Cluster, task_id: bytes) -> None:
@@ -55,13 +66,26 @@ def test_a_task_that_begins_and_ends_between_two_looks_is_deleted(cluster: Clust
     assert hold_and_look(cluster) == set()
 
 
-def test_a_task_that_a_late_job_allocates_again_is_deleted_after_the_next_turn(cluster: Cluster) -> None:
+def test_what_a_machine_writes_for_an_ended_task_is_deleted_later(cluster: Cluster, clock: SimpleNamespace) -> None:
+    hold_and_look(cluster, TASK, OTHER_TASK)
+    hold_and_look(cluster, OTHER_TASK)
+    store_tensor(cluster, TASK)
+    store_tensor(cluster, OTHER_TASK)
+    assert hold_and_look(cluster, OTHER_TASK) == {TASK, OTHER_TASK}, "the storage is not cleaned at every look"
+    clock.now += CLEANING_SECONDS
+    assert hold_and_look(cluster, OTHER_TASK) == {OTHER_TASK}
+
+
+def test_a_task_that_a_late_job_allocates_again_is_deleted_once_it_is_released(
+    cluster: Cluster, clock: SimpleNamespace
+) -> None:
     hold_and_look(cluster, TASK)
     cluster.hold([])
     cluster.allocation(TASK)
     store_tensor(cluster, TASK)
     cluster.look()
     assert cluster.storage.list_tasks() == {TASK}
+    clock.now += CLEANING_SECONDS
     assert hold_and_look(cluster) == set()
 
 
@@ -92,12 +116,3 @@ def test_a_failed_cleaning_is_repeated(cluster: Cluster, monkeypatch: pytest.Mon
         patches.setattr(Storage, "delete", fail)
         assert hold_and_look(cluster) == {TASK}
     assert hold_and_look(cluster) == set()
-
-
-def test_the_storage_is_not_listed_while_no_task_ends(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    hold_and_look(cluster, TASK)
-    listed = []
-    monkeypatch.setattr(Storage, "list_tasks", lambda storage: listed.append(storage) or set())
-    cluster.hold([TASK])
-    cluster.look()
-    assert listed == []

@@ -39,6 +39,9 @@ T = TypeVar("T")
 LOOK_SECONDS = 1.0
 RETEST_SECONDS = 60.0
 """When an unfit machine is tested again."""
+CLEANING_SECONDS = 60.0
+"""How often the storage is cleaned while the worker's tasks stay the same. A machine may still write for one that has
+ended."""
 SILENCE_SECONDS = 60.0
 """How long a connected scheduler may not answer before its machines count as gone. It may only be busy."""
 GRACE_SECONDS = 30.0
@@ -86,7 +89,7 @@ class Cluster(Compute):
         self._trouble = ""
         self._held: frozenset[bytes] | None = None
         """The worker's tasks. None until its first turn, and nothing is deleted before then."""
-        self._is_cleaning_due = False
+        self._cleaning_due_at = -math.inf
         self._stop = threading.Event()
 
     @property
@@ -100,12 +103,11 @@ class Cluster(Compute):
         return Supply(len(machines), slots, speed, max(memory), sum(memory), self._trouble)
 
     def hold(self, task_ids: Collection[bytes]) -> None:
-        # Noted here, since a task may begin and end between two looks.
-        may_have_ended = self._held is None or not self._held.union(self._allocations).issubset(task_ids)
         super().hold(task_ids)
-        self._held = frozenset(task_ids)
-        if may_have_ended:
-            self._is_cleaning_due = True
+        held = frozenset(task_ids)
+        if held != self._held:  # compared here, since a task may begin and end between two looks
+            self._held = held
+            self._cleaning_due_at = -math.inf
 
     def allocate(self, task_id: bytes) -> Allocation:
         return RemoteAllocation(self, task_id)
@@ -223,8 +225,9 @@ class Cluster(Compute):
             self._unfit[address] = reason, time.monotonic()
 
     def _clean(self) -> None:
-        if self._held is not None and (self._is_cleaning_due or self._trouble):
-            self._is_cleaning_due = False  # first, so that a task that ends meanwhile gets the next cleaning
+        now = time.monotonic()
+        if self._held is not None and (now >= self._cleaning_due_at or self._trouble):
+            self._cleaning_due_at = now + CLEANING_SECONDS  # first, since `hold` may bring it forward meanwhile
             for task_id in self.storage.list_tasks() - self._held - set(self._allocations):
                 (self.storage / task_id.hex()).delete()
 
