@@ -50,14 +50,15 @@ class Dask:
     def alive(self) -> list[subprocess.Popen[bytes]]:
         return [one for one in self.machines if one.poll() is None]
 
-    def scale(self, count: int) -> None:
-        """Start or kill machines until the scheduler has so many."""
+    def scale(self, count: int, port: int = 0) -> None:
+        """Start or kill machines until the scheduler has so many. A single new one can be given its ``port``."""
         for one in self.alive[count:]:
             one.kill()
             one.wait()
         options = "--no-nanny", "--nthreads", "1", "--memory-limit", str(MEMORY_LIMIT), "--local-directory", "."
         faults = "--preload", str(Path(__file__).with_name("faults.py"))
-        self.machines += [self._start("worker", self.address, *options, *faults) for _ in range(len(self.alive), count)]
+        arguments = "worker", self.address, "--worker-port", str(port), *options, *faults
+        self.machines += [self._start(*arguments) for _ in range(len(self.alive), count)]
         with Client(self.address, set_as_default=False) as client:
             until(lambda: len(client.nthreads()) == count)
 

@@ -1,4 +1,4 @@
-"""An owner's usual mistakes in setting up a cluster, and a scheduler that dies."""
+"""An owner's usual mistakes in setting up a cluster, and a scheduler or machine that dies."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -129,6 +129,35 @@ def test_a_computation_that_fails_on_a_machine_is_done_locally(machines: Dask, t
     with cluster.running():
         assert cluster.allocate(bytes(32)).run(import_torch, Path) == "done"
     assert "No module named 'torch'" in cluster.log.recent[-1][1]["reason"]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("scheduler_size", [1])
+def test_a_computation_is_repeated_when_its_only_machine_restarts_at_the_same_address(
+    machines: Dask, tmp_path: Path
+) -> None:
+    cluster = open_cluster(machines.address, tmp_path)
+    cluster.look()  # no thread follows the cluster, so the whole restart falls between two looks
+    (address,) = cluster.machines
+    (first,) = machines.alive
+    doomed = first.pid
+
+    def hang_on_the_first_machine(_: object) -> int:
+        if os.getpid() == doomed:
+            (tmp_path / "began").touch()
+            threading.Event().wait()
+        return os.getpid()
+
+    with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
+        stack.callback(cluster.client.close)
+        stack.callback(cluster._stop.set)
+        result = pool.submit(cluster.allocate(bytes(32)).run, hang_on_the_first_machine, Path)
+        until((tmp_path / "began").exists)
+        machines.scale(0)
+        machines.scale(1, port=int(address.rpartition(":")[2]))
+        cluster.look()
+        assert set(cluster.machines) == {address}
+        assert result.result(60) == machines.alive[0].pid
 
 
 @pytest.mark.thorough

@@ -11,6 +11,7 @@ import inspect
 import math
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
@@ -80,6 +81,8 @@ class Cluster(Compute):
         """The Dask resource of the machines that have passed this worker's test."""
         self.is_storage_failing = False
         self.machines: dict[str, Machine] = {}
+        self.passed_tests = Counter[str]()
+        """Address -> how many processes have passed the test there. A machine may restart at its old address."""
         self.changed_at = time.monotonic()
         self._answered_at = self.changed_at
         self.client: Any = None
@@ -217,6 +220,7 @@ class Cluster(Compute):
         for address, result in results.items():
             if isinstance(result, float):
                 self._speeds[address] = result
+                self.passed_tests[address] += 1
                 continue
             reason = describe(result).replace(probe.root.hex(), "...")
             last_reason, _ = self._unfit.get(address, ("", 0.0))
@@ -382,10 +386,10 @@ class RemoteAllocation(Allocation):
                 return on_gpu
         return on_cpu if self._list_machines(on_cpu) else None
 
-    def _list_machines(self, wanted: dict[str, float]) -> set[str]:
-        """Return the addresses of the machines that have these resources."""
+    def _list_machines(self, wanted: dict[str, float]) -> set[tuple[str, int]]:
+        """Return the machines that have these resources: the address of each, and a number that a restart changes."""
         return {
-            address
+            (address, self._cluster.passed_tests[address])
             for address, machine in self._cluster.machines.items()
             if all(machine.resources.get(name, 0) >= amount for name, amount in wanted.items())
         }
