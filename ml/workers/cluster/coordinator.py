@@ -11,7 +11,6 @@ import inspect
 import math
 import threading
 import time
-from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import CancelledError
 from contextlib import contextmanager, suppress
@@ -62,6 +61,8 @@ class Machine(NamedTuple):
     slots: int
     resources: dict[str, float]
     speed: float
+    tested_at: float = 0.0
+    """Tells a machine from an earlier one at the same address."""
 
 
 class Cluster(Compute):
@@ -81,12 +82,11 @@ class Cluster(Compute):
         """The Dask resource of the machines that have passed this worker's test."""
         self.is_storage_failing = False
         self.machines: dict[str, Machine] = {}
-        self.passed_tests = Counter[str]()
-        """Address -> how many processes have passed the test there. A machine may restart at its old address."""
         self.changed_at = time.monotonic()
         self._answered_at = self.changed_at
         self.client: Any = None
-        self._speeds: dict[str, float] = {}
+        self._fit: dict[str, tuple[float, float]] = {}
+        """Machine -> its speed in the test that it passed, and when."""
         self._unfit: dict[str, tuple[str, float]] = {}
         """Machine -> why it failed its test, and when."""
         self._trouble = ""
@@ -174,20 +174,18 @@ class Cluster(Compute):
             self.client = connect(self.address, VERSION)
         workers = self._list_workers()
         now = time.monotonic()
-        self._speeds = {
-            address: speed for address, speed in self._speeds.items() if self._resources_of(workers, address)
-        }
+        self._fit = {address: passed for address, passed in self._fit.items() if self._resources_of(workers, address)}
         self._unfit = {address: failure for address, failure in self._unfit.items() if address in workers}
-        untested = workers.keys() - self._speeds.keys()
+        untested = workers.keys() - self._fit.keys()
         due = [address for address in untested if self._may_test(address, now)]
         if due:
             self._test(due)
             workers = self._list_workers()
         machines = {}
-        for address, speed in self._speeds.items():
+        for address, (speed, tested_at) in self._fit.items():
             resources = self._resources_of(workers, address)
             if resources and not _is_stuck(workers[address]):
-                machines[address] = Machine(workers[address]["nthreads"], resources, speed)
+                machines[address] = Machine(workers[address]["nthreads"], resources, speed, tested_at)
         return machines
 
     def _may_test(self, address: str, now: float) -> bool:
@@ -219,8 +217,7 @@ class Cluster(Compute):
         probes.delete()
         for address, result in results.items():
             if isinstance(result, float):
-                self._speeds[address] = result
-                self.passed_tests[address] += 1
+                self._fit[address] = result, time.monotonic()
                 continue
             reason = describe(result).replace(probe.root.hex(), "...")
             last_reason, _ = self._unfit.get(address, ("", 0.0))
@@ -386,10 +383,10 @@ class RemoteAllocation(Allocation):
                 return on_gpu
         return on_cpu if self._list_machines(on_cpu) else None
 
-    def _list_machines(self, wanted: dict[str, float]) -> set[tuple[str, int]]:
-        """Return the machines that have these resources: the address of each, and a number that a restart changes."""
+    def _list_machines(self, wanted: dict[str, float]) -> set[tuple[str, float]]:
+        """Return the address and `Machine.tested_at` of each machine that has these resources."""
         return {
-            (address, self._cluster.passed_tests[address])
+            (address, machine.tested_at)
             for address, machine in self._cluster.machines.items()
             if all(machine.resources.get(name, 0) >= amount for name, amount in wanted.items())
         }
