@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -158,6 +159,20 @@ def test_a_computation_is_repeated_when_its_only_machine_restarts_at_the_same_ad
         cluster.look()
         assert set(cluster.machines) == {address}
         assert result.result(60) == machines.alive[0].pid
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("scheduler_size", [1])
+def test_the_only_machine_may_be_replaced_between_two_computations(machines: Dask, tmp_path: Path) -> None:
+    cluster = open_cluster(machines.address, tmp_path)
+    run = partial(cluster.allocate(bytes(32)).run, lambda _: os.getpid(), Path)
+    with ThreadPoolExecutor(1) as pool, cluster.running():
+        assert run() == machines.alive[0].pid
+        machines.scale(0)
+        until(lambda: not cluster.machines)
+        machines.scale(1)
+        until(lambda: cluster.machines)
+        assert pool.submit(run).result(60) == machines.alive[0].pid
 
 
 @pytest.mark.thorough

@@ -327,7 +327,8 @@ class RemoteAllocation(Allocation):
             priority = 1 if isinstance(subject, PLAYERS) else 0  # a dispute's clock is running
             options = {"resources": resources, "priority": priority, "pure": False}
             asked, resident = self._residents.get(subject, (None, None))
-            if resident is None or asked != resources or resident.client is not dask or resident.cancelled():
+            # One that was lost with the last machine would never be scheduled again, for the reason given below.
+            if resident is None or asked != resources or resident.client is not dask or resident.status != "finished":
                 message = pack(subject, self._storage)
                 resident = dask.submit(Resident, cluster.setup, self._task, self._storage.url, message, **options)
                 self._residents[subject] = resources, resident
