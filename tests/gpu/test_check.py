@@ -142,4 +142,6 @@ def test_a_wrong_bit_after_the_self_test_fails_the_dispute(gpu: StandIn, tmp_pat
 def test_a_solver_that_leaves_its_gpu_fails_the_dispute(gpu: StandIn, tmp_path: Path) -> None:
     part = dispute_with_fault(tmp_path, lambda: setattr(gpu.controls, "crashing", SOFTMAX))
     assert part["result"] == FAILED
-    assert part["found"].startswith("the solver logged `gpu failed`"), part
+    # A crash logs both events, and the check may read the log between them.
+    assert part["found"].startswith(("the solver logged `gpu lost`", "the solver logged `gpu failed`")), part
+    assert "an illegal memory access" in part["found"], part
