@@ -19,7 +19,7 @@ from solvent.bench.report import Progress, Report, Table
 from solvent.bench.training.int8_trainings import GPT2, LLAMA, MODES, WORKLOADS, train
 from solvent.bench.training.int8_variants import VARIANTS, measure_variants
 from solvent.bench.training.roles import require_libraries
-from solvent.ml.training.atomic_files import write_atomically
+from solvent.machine.atomic_files import write_atomically
 
 SEEDS = (0, 1, 2)
 QUICK_STEPS = 10

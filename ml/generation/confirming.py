@@ -13,13 +13,13 @@ from torch import nn
 
 from solvent.certificates.evidence import count
 from solvent.certificates.texts import Text, Tokens
+from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.machine.directories import data_path
 from solvent.ml.capture.evaluation.config import CannotEvaluate
 from solvent.ml.generation.drafting import draft_answers
 from solvent.ml.generation.exact_model import ExactModel
 from solvent.ml.generation.prompts import Prompt
 from solvent.ml.progress import stage
-from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.terminal import print_line
 
 Texts = dict[Prompt, Text]

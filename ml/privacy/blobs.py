@@ -13,9 +13,9 @@ from pathlib import Path
 from typing import Protocol
 
 from solvent.connection.blobs import root_of_file, root_of_pieces
+from solvent.machine.atomic_files import write_pieces
 from solvent.ml.privacy.encryption import is_sealed, seal, sealed_size, unseal
 from solvent.ml.privacy.keys import Keys
-from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.tensors import ArtifactError
 
 MAX_BYTES = 2**40

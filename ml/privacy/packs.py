@@ -18,9 +18,9 @@ import numpy as np
 
 from solvent.client import BlobFailed, Client
 from solvent.connection.state_transfers import offer_blob
+from solvent.machine.atomic_files import write_pieces
 from solvent.ml.privacy.blobs import PlainBlobs, SealedBlobs
 from solvent.ml.privacy.encryption import seal, sealed_size, unseal
-from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, cut_tensor, note_roots, pack_listing
 from solvent.ml.training.hashing import hash_tensors, view_content
 from solvent.ml.training.large_arrays import page_out

@@ -10,7 +10,6 @@ from solvent.ml.lazy_imports import import_on_access
 
 if TYPE_CHECKING:
     from solvent.ml.training import (
-        atomic_files,
         bundle,
         hashing,
         large_arrays,
@@ -24,7 +23,6 @@ if TYPE_CHECKING:
     )
 
     __all__ = [
-        "atomic_files",
         "bundle",
         "hashing",
         "large_arrays",

@@ -23,11 +23,11 @@ import numpy as np
 from solvent.connection.blobs import root_of_file
 from solvent.formats.half_precision import find_halves, join_name, split_name
 from solvent.formats.model_format import PLAIN, ModelFormat, decode_format, read_format, with_format
+from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.halves import widen_halves
 from solvent.ml.progress import stage
-from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.ml.training.checkpoints.metric_log import list_reports
 from solvent.ml.training.environment import Environment
 from solvent.ml.training.hashing import hash_tensors

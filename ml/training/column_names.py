@@ -6,7 +6,7 @@ import json
 from dataclasses import asdict
 from pathlib import Path
 
-from solvent.ml.training.atomic_files import write_atomically
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.training.datasets.data import ColumnNames
 
 COLUMNS_FILE = "columns.json"

@@ -11,8 +11,8 @@ import re
 import secrets
 from pathlib import Path
 
+from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.machine.directories import data_path
-from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 
 LOCAL_TENSORS_FILE = "home.safetensors"
 REFERENCE_FILE = "local_tensors.txt"

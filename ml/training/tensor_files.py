@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from solvent.formats.half_precision import join_name, split_name
-from solvent.ml.training.atomic_files import write_pieces
+from solvent.machine.atomic_files import write_pieces
 from solvent.ml.training.hashing import check_state
 from solvent.ml.training.large_arrays import page_out
 from solvent.ml.training.tensors import DTYPES, ArtifactError, Layout, Tensors, layout_of, require_layout

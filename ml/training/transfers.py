@@ -15,7 +15,7 @@ import numpy as np
 from solvent.client import Client
 from solvent.connection.blob_batches import Outgoing
 from solvent.connection.state_transfers import download_batches, download_to_file, download_unverified, upload_batches
-from solvent.ml.training.atomic_files import PRIVATE, write_pieces, writing_atomically
+from solvent.machine.atomic_files import PRIVATE, write_pieces, writing_atomically
 from solvent.ml.training.hashing import tensor_content
 from solvent.ml.training.large_arrays import page_out
 from solvent.ml.training.streamed_roots import HashingSink

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import numpy as np
 
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.results import Base
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import (
     DATA_FILE,
     ENVIRONMENT_FILE,

@@ -1,1 +1,1 @@
-"""The local machine: the user's directories, the cores and memory available, and sizes of memory and disk."""
+"""The local machine: the user's directories, atomic writes, file locks, and the cores, memory and disk available."""

@@ -19,6 +19,7 @@ from transformers import EarlyStoppingCallback, Trainer
 
 import solvent
 from solvent.bench.market.harness.accounts import account
+from solvent.machine.atomic_files import write_pieces
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.host import garbage
 from solvent.ml.submitter.accounting.journal import list_runs
@@ -29,7 +30,6 @@ from solvent.ml.submitter.tasks.results import kept_folder
 from solvent.ml.submitter.train_call import call, open_run, user_objects
 from solvent.ml.submitter.train_call.trainers import division
 from solvent.ml.training import transfers
-from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.proof import fetch_manifest
 from solvent.ml.training.uncached_files import map_uncached, read_uncached
 from solvent.ml.workers.registration import declare_rules

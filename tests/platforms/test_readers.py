@@ -25,7 +25,7 @@ pytestmark = pytest.mark.timeout(1200)  # the first test of each reader download
 FILES = r"""
 from pathlib import Path
 from solvent.machine.file_locks import lock_file
-from solvent.ml.training.atomic_files import write_pieces
+from solvent.machine.atomic_files import write_pieces
 
 write_pieces(Path("pieces"), [b"\n", bytes(100_000), b"\x1a\n"], is_cached=False)
 assert Path("pieces").read_bytes() == b"\n" + bytes(100_000) + b"\x1a\n"

@@ -10,9 +10,9 @@ from typing import Any, cast
 import numpy as np
 
 from solvent.client import Client
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.tasks.private_tasks import Allowlist
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import encode

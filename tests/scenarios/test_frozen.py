@@ -14,6 +14,7 @@ import pytest
 
 from solvent.bench.market.shard_faults import FAULTS, HONEST, REQUEST, make_workload
 from solvent.client import Client
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy import packs
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
@@ -23,7 +24,6 @@ from solvent.ml.submitter.tasks.private_tasks import readable_blobs
 from solvent.ml.submitter.tasks.results import fetch_final_state
 from solvent.ml.submitter.tasks.task_files import capture, keep_bundle
 from solvent.ml.training import hashing
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints import checkpoint_writer as saving
 from solvent.ml.training.checkpoints import partial_checkpoints as lean

@@ -4,11 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.privacy.encryption import sealed_size
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.errors import ChainRefused
 from solvent.ml.submitter.tasks.private_tasks import Allowlist
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.pallets import balances, blobs
 from tests.scenarios.market import HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.tiny import program_bytes, tiny_task

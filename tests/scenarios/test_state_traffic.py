@@ -20,6 +20,8 @@ import pytest
 from solvent.bench.market.shard_faults import REQUEST
 from solvent.client import Client
 from solvent.formats.state_files import StoredState
+from solvent.machine import atomic_files
+from solvent.machine.atomic_files import write_pieces
 from solvent.ml.exact import backend, selftest
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
@@ -28,8 +30,6 @@ from solvent.ml.submitter.tasks import results
 from solvent.ml.submitter.tasks.private_tasks import resolve_allowlist
 from solvent.ml.submitter.tasks.results import Base, End, fetch_end, kept_folder, locate_end
 from solvent.ml.submitter.tasks.task_files import capture
-from solvent.ml.training import atomic_files
-from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.store import Manifest
 from solvent.ml.training.hashing import compute_state_root, hash_tensors

@@ -25,6 +25,7 @@ from torch import Tensor, nn
 from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.modules.conv import _ConvNd
 
+from solvent.machine.atomic_files import write_secret
 from solvent.machine.directories import data_path
 from solvent.ml.capture.passes.local_layers import (
     ROWS,
@@ -42,7 +43,6 @@ from solvent.ml.capture.user_step.modes import keeping_modes
 from solvent.ml.capture.user_step.objective import Loss, Objective, find_objective
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError
-from solvent.ml.training.atomic_files import write_secret
 from solvent.ml.training.bundle import MAP, MAPPED_FIELD
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.tensor_files import PIECE_BYTES

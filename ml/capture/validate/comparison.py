@@ -35,6 +35,7 @@ import torch
 from torch import Tensor
 
 from solvent.formats.half_precision import join_name
+from solvent.machine.atomic_files import write_atomically
 from solvent.machine.directories import data_path
 from solvent.machine.resources import MAX_THREADS, count_cores
 from solvent.ml.capture.host.allocator import release_memory
@@ -53,7 +54,6 @@ from solvent.ml.capture.validate.reference_step import ReferenceStep
 from solvent.ml.capture.validate.samples import list_trials, take_trial
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import Advance, stage
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import BundleRecord, hash_weights
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.hashing import join_roots

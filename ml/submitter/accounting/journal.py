@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from solvent.machine.atomic_files import write_atomically
 from solvent.machine.directories import data_path
 from solvent.machine.file_locks import lock_file
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, RunBusy
@@ -24,7 +25,6 @@ from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.plan import Plan, Round
 from solvent.ml.submitter.request import DefaultPricedRequest, Request
 from solvent.ml.submitter.tasks.task_files import Hosting
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime import codec
 from solvent.runtime.pallets.tasks import TaskSpec
 

@@ -14,12 +14,12 @@ from typing import BinaryIO, NamedTuple, TypeVar
 
 from solvent.client import Client
 from solvent.errors import ClientError, UnknownTask
+from solvent.machine.atomic_files import write_atomically
 from solvent.machine.directories import data_path
 from solvent.machine.file_locks import lock_file
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
 

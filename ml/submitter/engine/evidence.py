@@ -14,8 +14,8 @@ from solvent.certificates.saved_evidence import evidence_folder, locate_program,
 from solvent.client import Client
 from solvent.errors import RpcFailed
 from solvent.following import fetch_losses
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter.retry import is_transient
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENTS, hash_record

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter.tasks.results import Base
 from solvent.ml.submitter.tasks.task_files import copy_bundle
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, Bundle
 from solvent.ml.training.cut_inputs import cut_inputs
 from solvent.ml.training.datasets.data import data_root_of

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from solvent.machine.atomic_files import delete_abandoned
 from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.submitter.engine.cache_limit import read_limit
@@ -34,7 +35,7 @@ def prune_states(limit: int, kept: Collection[Path] = ()) -> int:
     files = []
     for folder in states_folder().glob("*"):
         with suppress(OSError):  # another process is pruning it
-            training.atomic_files.delete_abandoned(folder / "*")
+            delete_abandoned(folder / "*")
             files += [(path.stat().st_mtime_ns, path.stat().st_size, path) for path in _list_files(folder).values()]
     excess = sum(size for _, size, _ in files) - limit
     freed = 0

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any
 
 from solvent.client import Client
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter.errors import JournalUnreadable
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.errors import CodecError
 from solvent.runtime.pallets import balances, caps, workers

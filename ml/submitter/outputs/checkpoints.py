@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from solvent.client import Client
 from solvent.formats.state_files import StoredState
+from solvent.machine.atomic_files import delete_abandoned
 from solvent.machine.resources import MAX_THREADS, count_cores
 from solvent.ml.exact.executor import Executor
 from solvent.ml.privacy.packs import fetch_omitted
@@ -23,7 +24,6 @@ from solvent.ml.submitter.retry import is_transient, log
 from solvent.ml.submitter.tasks.private_tasks import readable_blobs
 from solvent.ml.submitter.tasks.results import kept_folder
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
-from solvent.ml.training.atomic_files import delete_abandoned
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import PartialCheckpointStore, read_hashed, split_listing
 from solvent.ml.training.checkpoints.store import CheckpointStore

@@ -7,9 +7,9 @@ workers, so the first owner that this machine sees stays the only one that it ac
 from __future__ import annotations
 
 from solvent.client import Client
+from solvent.machine.atomic_files import write_atomically
 from solvent.machine.directories import data_path
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.proven import is_development_chain
 from solvent.runtime.crypto import to_ss58
 from solvent.text_files import read_text_file

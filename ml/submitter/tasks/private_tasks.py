@@ -18,11 +18,11 @@ from solvent.client import Client
 from solvent.errors import UnknownNetwork
 from solvent.extrinsics.sending import Sender
 from solvent.keys import account_of
+from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.ml import training
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.tasks.group_owners import require_known_owner
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.proven import measure_clock, read_proven
 from solvent.proxies import get_worker_key
 from solvent.runtime.crypto import KeyFormatError, from_ss58, to_ss58

@@ -9,9 +9,9 @@ from solvent.certificates.saved_evidence import evidence_folder
 from solvent.client import Client
 from solvent.errors import BadAnswer, BlobFailed
 from solvent.formats.state_files import split_metrics_root
+from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.ml.submitter.tasks.private_tasks import readable_blobs
 from solvent.ml.submitter.tasks.results import find_end
-from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.ml.training.checkpoints.metric_log import MetricTable, measure_table
 from solvent.ml.training.proof import find_partial_manifest, read_manifest
 from solvent.ml.training.tensors import ArtifactError

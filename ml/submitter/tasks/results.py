@@ -14,6 +14,7 @@ from solvent.certificates.records import list_bases
 from solvent.certificates.weights import name_model
 from solvent.client import BadAnswer, BlobFailed, Client
 from solvent.formats.model_format import PLAIN, ModelFormat, find_format
+from solvent.machine.atomic_files import delete_abandoned, write_pieces
 from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.progress import transferring
@@ -481,7 +482,7 @@ class _CachedBlobs:
         with suppress(OSError, training.tensors.ArtifactError):
             if path.stat().st_size <= max_bytes:
                 return read(open_file(path))
-        training.atomic_files.delete_abandoned(path)
+        delete_abandoned(path)
         if self.stores_downloads and self.may_map:
             with suppress(OSError):  # as in `get_blob`
                 # A full disk forces a second download, which may take too long and cause a demand on chain.
@@ -492,7 +493,7 @@ class _CachedBlobs:
             state = read(content)
             if self.stores_downloads or path.exists():
                 with suppress(OSError):  # as in `get_blob`
-                    training.atomic_files.write_pieces(path, [content], is_cached=False)
+                    write_pieces(path, [content], is_cached=False)
             return state
 
         return training.transfers.read_blob(self.client, root, max_bytes, read_and_keep)

@@ -18,12 +18,12 @@ import torch
 from torch import nn
 
 from solvent.client import Client
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter.accounting.journal import Journal, list_runs
 from solvent.ml.submitter.accounting.task_names import read_note, read_notes, read_record, write_note
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.user_objects import ROOTS_PREFIX, digest_weight_roots, digest_weights
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.pallets import tasks
 
 OPTIMIZER_FILE = "optimizer.txt"

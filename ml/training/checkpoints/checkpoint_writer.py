@@ -15,7 +15,7 @@ from typing import Self
 
 import numpy as np
 
-from solvent.ml.training.atomic_files import write_pieces
+from solvent.machine.atomic_files import write_pieces
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, pack_listing
 from solvent.ml.training.checkpoints.store import CheckpointStore
 from solvent.ml.training.tensor_files import FILE_ORDER, encode_header

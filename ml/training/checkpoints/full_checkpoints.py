@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from itertools import chain
 from pathlib import Path
 
-from solvent.ml.training.atomic_files import write_pieces
+from solvent.machine.atomic_files import write_pieces
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, Find, is_partial, split_listing
 from solvent.ml.training.checkpoints.store import Manifest, checkpoint_name
 from solvent.ml.training.hashing import tensor_content

@@ -29,7 +29,7 @@ from solvent.certificates.texts import Text, encode_texts
 from solvent.certificates.verifying import find_weights_file
 from solvent.certificates.weights import Leaf, read_model_leaves
 from solvent.client import Client
-from solvent.ml.training.atomic_files import write_atomically
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.training.saved_models.companions import sha256_of
 from solvent.ml.training.tensors import ArtifactError
 

@@ -22,8 +22,8 @@ from solvent.certificates.evidence import InvalidCertificate, NotChecked, quote,
 from solvent.certificates.folder import INPUTS_FOLDER, IncompleteFile, read_file, require_file
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object, validate_json_size
 from solvent.certificates.weights import Leaf
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.progress import stage
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.environment import Environment
 from solvent.ml.training.hashing import hash_tensors, note_root

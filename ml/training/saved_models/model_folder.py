@@ -31,8 +31,8 @@ from solvent.certificates.weights import (
 )
 from solvent.client import Client
 from solvent.formats.model_format import CONFIG_FILES, MODEL_CONFIG, PLAIN, ModelFormat, read_format
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.progress import stage
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import COMPANIONS, Bundle, hash_weights
 from solvent.ml.training.proof import build_copy_program
 from solvent.ml.training.saved_models.companions import (

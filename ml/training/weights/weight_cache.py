@@ -11,8 +11,8 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+from solvent.machine.atomic_files import PRIVATE, write_pieces
 from solvent.machine.directories import data_path
-from solvent.ml.training.atomic_files import PRIVATE, write_pieces
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, pack_listing, split_listing
 from solvent.ml.training.hashing import hash_tensors, view_content
 from solvent.ml.training.large_arrays import page_out

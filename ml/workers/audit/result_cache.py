@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from solvent.ml.training.atomic_files import write_atomically
+from solvent.machine.atomic_files import write_atomically
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import Task

@@ -17,7 +17,7 @@ from weakref import WeakValueDictionary
 import fsspec
 import numpy as np
 
-from solvent.ml.training.atomic_files import write_pieces
+from solvent.machine.atomic_files import write_pieces
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.hashing import get_root, note_root, view_content
 from solvent.ml.training.tensors import ArtifactError, dtype_name

@@ -16,7 +16,7 @@ import numpy as np
 from solvent.connection.blobs import limit_downloads, seconds_left
 from solvent.downloads.url_policy import Reach
 from solvent.errors import FetchFailed, UrlRefused
-from solvent.ml.training.atomic_files import write_atomically, write_pieces
+from solvent.machine.atomic_files import write_atomically, write_pieces
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.hashing import view_content
 from solvent.ml.training.tensors import ArtifactError

@@ -14,7 +14,7 @@ from pathlib import Path
 from solvent.client import MAX_BLOB_BYTES, BlobFailed, ClientError
 from solvent.downloads.url_policy import PUBLIC_ONLY, Reach, admit_url
 from solvent.errors import UrlRefused
-from solvent.ml.training.atomic_files import write_pieces
+from solvent.machine.atomic_files import write_pieces
 from solvent.ml.training.hashing import check_state, view_content
 from solvent.ml.training.tensor_files import file_limit, map_tensors
 from solvent.ml.training.tensors import Layout

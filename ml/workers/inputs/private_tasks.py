@@ -23,9 +23,9 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.ml.privacy.blobs import PlainBlobs, SealedBlobs
 from solvent.ml.privacy.keys import Keys, are_tagged_for, open_keys, public_keys
-from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.ml.training.proof import Name, plain_blob_root
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.inputs.accepted_jobs import has_accepted

@@ -13,9 +13,9 @@ from functools import cached_property
 from pathlib import Path
 
 from solvent.client import BlobFailed
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.privacy.encryption import sealed_size, unseal
 from solvent.ml.privacy.packs import open_blob
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, cut_tensor, split_listing
 from solvent.ml.training.hashing import check_state
 from solvent.ml.training.proof import Blobs

@@ -19,9 +19,9 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from solvent.machine.atomic_files import write_atomically
 from solvent.machine.resources import available_memory, total_memory
 from solvent.ml.exact.spilling import SPILL_FOLDER
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.workers.resources.task_folders import (
     delete_files,
     delete_task_folder,

@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from solvent.ml.training.atomic_files import write_atomically
+from solvent.machine.atomic_files import write_atomically
 from solvent.runtime.codec import Hash, Record, decode, encode
 from solvent.runtime.errors import CodecError
 

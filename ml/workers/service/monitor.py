@@ -20,7 +20,7 @@ from solvent.caching import CachingClient
 from solvent.client import ClientError, RateLimited, RpcFailed
 from solvent.connection.endpoint import logger
 from solvent.connection.failover import NO_PEERS, STALLED, SYNCING, UNREACHABLE, Health, check_health
-from solvent.ml.training.atomic_files import write_atomically
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.telemetry.event_log import EventLog

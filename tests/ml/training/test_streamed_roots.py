@@ -8,7 +8,7 @@ from unittest import mock
 import numpy as np
 import pytest
 
-from solvent.ml.training.atomic_files import PRIVATE, writing_atomically
+from solvent.machine.atomic_files import PRIVATE, writing_atomically
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.streamed_roots import HashingSink
 from solvent.ml.training.tensor_files import LARGEST_HEADER_ALLOWANCE, encode_header, encode_tensors, view_tensors

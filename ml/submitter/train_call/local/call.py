@@ -18,6 +18,7 @@ from torch.optim import Optimizer
 
 from solvent.certificates.records import verify_evidence
 from solvent.formats.model_format import PLAIN
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.capture.model_folder.companions import find_processor
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.progress import stage
@@ -53,7 +54,6 @@ from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.reuse.seeds import TASK_SEEDS, derive_script_seed, find_user_seed
 from solvent.ml.submitter.train_call.unsaved_changes import describe_unsaved_changes
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.saved_models.folder_update import EarlierResult
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files

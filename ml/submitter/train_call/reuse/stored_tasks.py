@@ -14,10 +14,10 @@ from dataclasses import asdict, fields, replace
 from pathlib import Path
 
 from solvent.client import Client
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter.accounting.task_names import Note, list_former_names, read_notes
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, SINGLE_TASK, Fingerprint
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec

@@ -26,6 +26,7 @@ from typing import Any
 
 import msgspec
 
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.capture.frontends.trainers.stop_history import Evaluation, KeepPolicy, StopHistory
 from solvent.ml.submitter.engine.collector import UNREAD_CHECKPOINTS
 from solvent.ml.submitter.errors import NoResult
@@ -34,7 +35,6 @@ from solvent.ml.submitter.plan import CheckpointStops, Finished
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import forget_end
 from solvent.ml.submitter.train_call.model_origin import remember_deleted
-from solvent.ml.training.atomic_files import write_atomically
 from solvent.terminal import print_line
 
 RECORDS_FILE = "stops.json"

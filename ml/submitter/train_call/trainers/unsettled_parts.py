@@ -15,6 +15,7 @@ from pathlib import Path
 
 from solvent.client import Client
 from solvent.errors import ClientError
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.progress import stage
 from solvent.ml.submitter.accounting.task_names import read_record
 from solvent.ml.submitter.engine.interim_parts import InterimStops
@@ -27,7 +28,6 @@ from solvent.ml.submitter.tasks.results import find_end
 from solvent.ml.submitter.train_call.call import explaining_interruption
 from solvent.ml.submitter.train_call.model_origin import remember_interim_root
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
-from solvent.ml.training.atomic_files import write_atomically
 
 MARKER_PREFIX = "unsettled-"
 MARKER_SUFFIX = ".json"

@@ -15,6 +15,7 @@ from torch import nn, optim
 
 import solvent
 from solvent.downloads.url_policy import PUBLIC_ONLY
+from solvent.machine import atomic_files
 from solvent.machine.directories import data_path
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.validate.comparison import DifferentTraining
@@ -25,7 +26,7 @@ from solvent.ml.submitter.tasks.task_files import compile_into, tasks_folder
 from solvent.ml.submitter.train_call import stages, user_objects
 from solvent.ml.submitter.train_call.reuse import fingerprint, identity
 from solvent.ml.submitter.train_call.reuse.stored_tasks import read_fingerprint, write_fingerprint
-from solvent.ml.training import atomic_files, hashing
+from solvent.ml.training import hashing
 from solvent.ml.training.bundle import START_FILE
 from solvent.ml.training.weights.weight_cache import cache_folder, list_shared
 from tests.support.notebook import Notebook

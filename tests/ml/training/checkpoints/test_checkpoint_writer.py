@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from solvent.connection.blobs import root_of_file
-from solvent.ml.training.atomic_files import write_pieces
+from solvent.machine.atomic_files import write_pieces
 from solvent.ml.training.checkpoints import checkpoint_writer as saving
 from solvent.ml.training.checkpoints.checkpoint_writer import CheckpointWriter
 from solvent.ml.training.checkpoints.full_checkpoints import WholeFile

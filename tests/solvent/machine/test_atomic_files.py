@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from solvent.ml.training import atomic_files
-from solvent.ml.training.atomic_files import PRIVATE, delete_abandoned, write_pieces, writing_atomically
+from solvent.machine import atomic_files
+from solvent.machine.atomic_files import PRIVATE, delete_abandoned, write_pieces, writing_atomically
 
 MIB = 1024 * 1024
 
