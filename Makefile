@@ -37,7 +37,7 @@ install: $(DEV)  ## Install Solvent and its development tools into .venv
 
 install-all: $(DEV) $(DOCS) $(GPU) $(CLUSTER) $(FINETUNING)  ## Also install what the documentation and all other tests need
 
-$(SOLVENT): pyproject.toml setup.py constraints.txt solvent/version.py solvent/moved.py ml/exact/kernel_build.py $(KERNEL_SOURCES)
+$(SOLVENT): pyproject.toml setup.py constraints.txt solvent/version.py ml/exact/kernel_build.py $(KERNEL_SOURCES)
 	@{ test -x $(BIN)/pip && $(BIN)/python $(IS_SUPPORTED); } || { $(PYTHON) $(IS_SUPPORTED) && $(PYTHON) -m venv --clear $(VENV); } || \
 		{ echo "Solvent needs Python 3.11 to 3.13 with its venv module. ./run install finds one, or says how to get it."; exit 1; }
 	@echo "Installing into $(VENV) takes some minutes, once. pip's output goes to $(VENV)/install.log."

@@ -1,4 +1,4 @@
-"""Build script for the list of packages, the C extensions and the start-up files. The rest is in pyproject.toml.
+"""Build script for the list of packages, the C extensions and an editable installation. The rest is in pyproject.toml.
 
 Both extensions, the training kernels and batched hashing, are optional. Without a C compiler, Solvent computes the same
 bits with NumPy, much more slowly (``solvent.ml.exact.devices`` warns of that). SOLVENT_WITHOUT_KERNELS=1 leaves them
@@ -8,7 +8,6 @@ out on purpose, for a wheel that any platform can install. So does Windows: they
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -67,27 +66,18 @@ class BuildKernels(build_ext):
         return [Path(self.get_ext_fullpath(extension.name)) for extension in self.extensions]
 
 
-class BuildStartupFiles(Command):
-    """Puts the hook of ``solvent/moved.py`` beside the package, and an editable installation on Python's path."""
-
-    FILES = {"deploy/solvent.pth": "solvent.pth", "solvent/moved.py": "_solvent_moved.py"}
+class LinkEditable(Command):
+    """Puts an editable installation on Python's path."""
 
     def initialize_options(self) -> None:
         self.editable_mode = False
-        self.build_lib = None
 
     def finalize_options(self) -> None:
-        self.set_undefined_options("build", ("build_lib", "build_lib"))
-
-    def get_source_files(self) -> list[str]:
-        return list(self.FILES)
+        """There are no options."""
 
     def run(self) -> None:
-        # An editable wheel ignores `build_lib`, and is packed from `install_lib`.
-        site = Path(self.get_finalized_command("install").install_lib if self.editable_mode else self.build_lib)
-        for source, name in self.FILES.items():
-            shutil.copyfile(source, site / name)
         if self.editable_mode and Path("solvent/ml").is_symlink():  # a clone without links may be unable to make one
+            site = Path(self.get_finalized_command("install").install_lib)  # an editable wheel is packed from there
             (site / "solvent-editable.pth").write_bytes(os.fsencode(self._link_package()))
 
     def _link_package(self) -> Path:
@@ -104,10 +94,10 @@ class BuildStartupFiles(Command):
 
 
 class Build(build):
-    sub_commands = [*build.sub_commands, ("build_startup_files", None)]
+    sub_commands = [*build.sub_commands, ("link_editable", None)]
 
 
-COMMANDS = {"build": Build, "build_ext": BuildKernels, "build_startup_files": BuildStartupFiles}
+COMMANDS = {"build": Build, "build_ext": BuildKernels, "link_editable": LinkEditable}
 HASHES = Extension(
     "solvent.runtime._blake2b",
     sources=[f"{SOURCES}runtime/blake2b.c"],

@@ -12,7 +12,7 @@ import click
 
 from solvent.bench.report import Progress, Report, machine_line, silent
 from solvent.cli.commands import Group
-from solvent.cli.options import JSON, option_with_default, renamed_option
+from solvent.cli.options import JSON, option_with_default
 from solvent.cli.output import AMOUNT, Styled, fail, print_json, print_table, say
 from solvent.cli.paths import UserPath
 from solvent.runtime.pallets.system import RULES_VERSION
@@ -33,7 +33,7 @@ SECTIONS = {
 }
 
 
-@click.group(name="bench", cls=Group, sections=SECTIONS, old_names={"card": "gpu"})
+@click.group(name="bench", cls=Group, sections=SECTIONS)
 def command() -> None:
     """Run benchmarks of speed, cost, determinism and incentives.
 
@@ -315,10 +315,9 @@ def operators(quick: bool, as_json: bool, only: str) -> None:
         fail(str(error))
 
 
-PICTURES = renamed_option(
+PICTURES = click.option(
     "--plots",
     "pictures",
-    old_flag="--pictures",
     type=UserPath(file_okay=False),
     help="Also save plots in this folder (needs matplotlib).",
 )
@@ -354,10 +353,9 @@ def privacy(quick: bool, as_json: bool, pictures: Path | None, only: str | None)
 @option_with_default("--seed", 1, click.IntRange(0), "Seed the search; the same seed plays the same games.")
 @option_with_default("--minutes", 5, click.FloatRange(0), "Search for this many minutes.")
 @click.option("--cpu-time", is_flag=True, help="Count --minutes in CPU time, as suits a busy machine.")
-@renamed_option(
+@click.option(
     "--runtime",
     "rules",
-    old_flag="--rules",
     default="2",
     show_default=True,
     type=click.Choice([str(version) for version in sorted({*DIGESTS, RULES_VERSION})]),
@@ -441,10 +439,9 @@ def adversaries(quick: bool, as_json: bool, write: bool, only: str) -> None:
 
 @command.command()
 @bench_options
-@renamed_option(
+@click.option(
     "--plot",
     "picture",
-    old_flag="--picture",
     type=UserPath(dir_okay=False),
     help="Plot the distances into this SVG file.",
 )

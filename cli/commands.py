@@ -1,4 +1,4 @@
-"""Click's commands, groups and options, with headings in ``--help`` and with old spellings that only still parse."""
+"""Click's commands and groups, with headings in ``--help``."""
 
 from __future__ import annotations
 
@@ -7,48 +7,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import click
-from click.shell_completion import CompletionItem
 
 Sections = Mapping[str, Sequence[str]]
 """A heading in ``--help`` -> the flags or subcommands under it, in order."""
-
-
-class RenamedOption(click.Option):
-    """An option with one value that also answers to ``old_flag``. Its command must be a `Command`, which hides that."""
-
-    def __init__(self, declarations: Sequence[str], old_flag: str, **settings: Any) -> None:
-        super().__init__(declarations, **settings)
-        (self.flag,) = self.opts
-        self.old_flag = old_flag
-        self.opts.append(old_flag)
-
-    def add_to_parser(self, parser: Any, ctx: click.Context) -> None:
-        """Parse the spellings apart, so that neither silently overrides the other."""
-        parser.add_option(obj=self, opts=[self.flag], dest=self.name)
-        parser.add_option(obj=self, opts=[self.old_flag], dest=self.old_flag)
-
-    def consume_value(self, ctx: click.Context, opts: Mapping[str, Any]) -> tuple[Any, Any]:
-        if self.old_flag not in opts:
-            return super().consume_value(ctx, opts)
-        value = opts[self.old_flag]
-        if opts.get(self.name, value) != value and not ctx.resilient_parsing:
-            raise click.UsageError(describe_conflict(self.flag, self.old_flag), ctx)
-        return super().consume_value(ctx, {self.name: value})
-
-    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
-        record = super().get_help_record(ctx)
-        if record is None:
-            return None
-        spellings, description = record
-        return spellings.replace(f", {self.old_flag}", ""), description
-
-    def get_error_hint(self, ctx: click.Context | None) -> str:
-        return f"'{self.flag}'"
-
-
-def describe_conflict(name: str, old_name: str) -> str:
-    """Describe two spellings of an option with different values. The values are left out: they may be secrets."""
-    return f"{old_name} is the old name of {name}, and they have different values: give only {name}"
 
 
 class Command(click.Command):
@@ -82,39 +43,11 @@ class Command(click.Command):
                 with formatter.section(heading):
                     formatter.write_dl(table)
 
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        try:
-            return super().parse_args(ctx, args)
-        except click.NoSuchOption as error:
-            suggestions = set(error.possibilities or ()) - self._list_old_flags()
-            raise click.NoSuchOption(error.option_name, possibilities=sorted(suggestions), ctx=ctx) from None
-
-    def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        old_flags = self._list_old_flags()
-        return [item for item in super().shell_complete(ctx, incomplete) if item.value not in old_flags]
-
-    def _list_old_flags(self) -> set[str]:
-        return {option.old_flag for option in self.params if isinstance(option, RenamedOption)}
-
 
 class Group(Command, click.Group):
-    """A group whose ``sections`` may also name subcommands. ``old_names`` maps their old names to today's."""
+    """A group whose ``sections`` may also name subcommands."""
 
     command_class = Command
-
-    def __init__(self, *arguments: Any, old_names: Mapping[str, str] | None = None, **settings: Any) -> None:
-        super().__init__(*arguments, **settings)
-        self.old_names = old_names or {}
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        return super().get_command(ctx, self.old_names.get(cmd_name, cmd_name))
-
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolve a subcommand under today's name, which its usage line and its errors then show."""
-        name, *remaining = args
-        return super().resolve_command(ctx, [self.old_names.get(name, name), *remaining])
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         super().format_options(ctx, formatter)

@@ -12,7 +12,6 @@ from typing import Any
 
 import click
 
-from solvent.cli.commands import RenamedOption
 from solvent.machine.sizes import InvalidSize, parse_size
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
@@ -50,11 +49,6 @@ def gather(name: str, kind: type[Any], *options: Decorator) -> Decorator:
 def option_with_default(name: str, default: object, value_type: Any, help_text: str) -> Decorator:
     """Declare an option whose default ``--help`` shows."""
     return click.option(name, default=default, show_default=True, type=value_type, help=help_text)
-
-
-def renamed_option(*declarations: str, old_flag: str, **settings: Any) -> Decorator:
-    """Declare an option that a release called ``old_flag``. Both spellings work."""
-    return click.option(*declarations, cls=RenamedOption, old_flag=old_flag, **settings)
 
 
 JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON.")

@@ -6,12 +6,11 @@ Error messages never contain a secret.
 from __future__ import annotations
 
 import os
-from functools import partial
 from pathlib import Path
 
 import click
 
-from solvent.cli.options import Decorator, renamed_option
+from solvent.cli.options import Decorator
 from solvent.cli.paths import default_keystore
 from solvent.cli.prompts import prompt_hidden
 from solvent.machine.directories import expand_home
@@ -27,14 +26,10 @@ OWN_SURI_HELP = (
 SURI_HELP = f"{OWN_SURI_HELP}. For a proxy, proxy:ACCOUNT:SECRET"
 
 
-def signer_option(purpose: str, required: bool = True, was_suri: bool = False, allows_proxy: bool = True) -> Decorator:
-    """Declare ``--from``, which the command gets as ``suri``. ``purpose`` starts its help.
-
-    :param was_suri: whether the command also takes the option as ``--suri``.
-    """
-    declare = partial(renamed_option, old_flag="--suri") if was_suri else click.option
+def signer_option(purpose: str, required: bool = True, allows_proxy: bool = True) -> Decorator:
+    """Declare ``--from``, which the command gets as ``suri``. ``purpose`` starts its help."""
     forms = SURI_HELP if allows_proxy else OWN_SURI_HELP
-    return declare("--from", "suri", required=required, metavar="SECRET", help=f"{purpose} SECRET is {forms}.")
+    return click.option("--from", "suri", required=required, metavar="SECRET", help=f"{purpose} SECRET is {forms}.")
 
 
 class UnreadableSecret(SolventError):

@@ -23,7 +23,6 @@ from pathlib import Path
 from types import ModuleType
 
 import solvent
-from solvent.compat.tables import OLD_NAMES
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "python-api.md"
 BLOCK = re.compile(r"^<!-- entry: ([^\n]*) -->\n.*?^<!-- end -->$", re.MULTILINE | re.DOTALL)
@@ -111,7 +110,7 @@ def find_definition(module: str, name: str) -> tuple[ast.stmt, str]:
 def list_exports(module: ModuleType) -> list[str]:
     """Return what a module exports, or else defines."""
     if "__all__" in vars(module):
-        return [name for name in module.__all__ if name not in OLD_NAMES.get(module.__name__, ())]
+        return list(module.__all__)
     return [name for name in list_definitions(read_module(module.__name__).body) if name.isidentifier()]
 
 

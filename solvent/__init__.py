@@ -9,7 +9,6 @@ signs and submits extrinsics, transfers blobs and verifies storage proofs.
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from solvent.compat import importer as _importer
 from solvent.version import VERSION as _VERSION
 
 if TYPE_CHECKING:
@@ -87,8 +86,6 @@ if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> Any:
         """Import an exported name on first use, so that a node, which imports this package, never loads PyTorch."""
-        if name in ("client", "moved"):
-            return import_module(f"solvent.{name}")
         for module, names in _MODULES.items():
             if name in names:
                 return getattr(import_module(f"solvent.{module}"), name)
@@ -97,6 +94,3 @@ if not TYPE_CHECKING:
     def __dir__() -> list[str]:
         """List the lazily imported names too, for tab completion."""
         return sorted({*globals(), *__all__})
-
-
-_importer.install()  # last, since it extends `__getattr__`

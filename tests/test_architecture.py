@@ -28,9 +28,6 @@ ARROWS: dict[str, set[str]] = {
 }
 """Package -> the packages it may import."""
 
-SHIMS = ROOT / "solvent" / "compat" / "shims"
-"""Code for old programs. It is a layer above all packages: it may import anything, and nothing imports it."""
-
 SHARED = (
     "solvent.amounts",
     "solvent.formats.evaluation_format",
@@ -239,7 +236,7 @@ def _forget_trees() -> Iterator[None]:
 
 @cache
 def sources(package: str) -> list[tuple[str, ast.Module]]:
-    files = sorted(path for path in (ROOT / package).rglob("*.py") if path.parent != SHIMS)
+    files = sorted((ROOT / package).rglob("*.py"))
     return [(path.relative_to(ROOT).as_posix(), parse(path)) for path in files]
 
 
@@ -450,20 +447,10 @@ def test_nothing_probes_for_an_unused_port() -> None:
     for package in (*ARROWS, "bench", "tests"):
         for path in sorted((ROOT / package).rglob("*.py")):
             text = path.read_text(encoding="utf-8")
-            if path == SHIMS / "cli.py":  # the probes that programs of release 0.4.0 may import
-                continue
             if "getsockname" in text:  # parsing every file would take seconds
                 probes = filter(is_port_probe, ast.walk(ast.parse(text)))
                 wrong += [f"{path.relative_to(ROOT)}:{probe.lineno}" for probe in probes]
     assert not wrong, "give the server port 0, or use solvent.cli.ports.reserve_port:\n" + "\n".join(wrong)
-
-
-def test_only_the_entry_points_import_compat_and_nothing_imports_a_shim() -> None:
-    files = (file for package in (*ARROWS, "bench") for file in sources(package))
-    imports = [(path, name) for path, tree in files for _, name in imported_names(tree)]
-    users = {path for path, name in imports if name.startswith(("solvent.compat", "solvent.moved"))}
-    assert users == {"solvent/__init__.py", "solvent/moved.py", "solvent/compat/importer.py"}
-    assert not [path for path, name in imports if name.startswith("solvent.compat.shims")]
 
 
 IMPORT_FROM_TESTS = re.compile(r"^ *(?:from|import) tests\b[^(\n]*(?:\([^)]*\))?", re.MULTILINE)

@@ -24,7 +24,6 @@ TESTED_THROUGH = {
     "ml.submitter.train_call.trainers": "ml.submitter.train_call",
     "ml.training.saved_models": "ml.submitter.outputs",
     "solvent.certificates": "cli.verify",
-    "solvent.compat.shims": "solvent.compat",
 }
 """Packages that tests reach only through a module that uses them."""
 WHOLE_TASKS = {

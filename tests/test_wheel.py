@@ -117,12 +117,7 @@ def test_the_wheel_holds_every_file_of_the_packages_and_takes_only_its_own_names
     expected = {f"solvent/{name}" for name in tracked_files() if name.split("/")[0] in PACKAGES}
     expected |= {name for name in tracked_files() if name.startswith("solvent/") and not (ROOT / name).is_symlink()}
     assert not expected - held
-    assert {name.split("/")[0] for name in held} == {
-        "solvent",
-        "solvent.pth",
-        "_solvent_moved.py",
-        wheel.name.split("-py3")[0] + ".dist-info",
-    }
+    assert {name.split("/")[0] for name in held} == {"solvent", wheel.name.split("-py3")[0] + ".dist-info"}
 
 
 def test_a_script_beside_the_clone_finds_solvent_and_its_version(python: Path, clone: Path) -> None:

@@ -32,18 +32,9 @@ SECTIONS = {
     "Council": ("council", "submit-candidacy", "renounce-candidacy", "vote-council", "vote-motion"),
     "Treasury": ("treasury", "request-payment", "withdraw", "approve", "reject"),
 }
-OLD_NAMES = {
-    "ask": "request-payment",
-    "back": "second",
-    "elect": "vote-council",
-    "retire": "renounce-candidacy",
-    "speak": "vote-motion",
-    "stand": "submit-candidacy",
-    "take-back": "remove-vote",
-}
 
 
-@click.group(name="gov", cls=Group, sections=SECTIONS, old_names=OLD_NAMES)
+@click.group(name="gov", cls=Group, sections=SECTIONS)
 def command() -> None:
     """Take part in governance: propose, vote, elect the council and request treasury payments.
 

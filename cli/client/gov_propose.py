@@ -11,7 +11,7 @@ import click
 from solvent.cli.client.gov_output import Clock, decide, events_of
 from solvent.cli.client.tx import TxOptions, tx_options
 from solvent.cli.commands import Group
-from solvent.cli.options import combine, gather, renamed_option
+from solvent.cli.options import combine, gather
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, say, show_amount
 from solvent.client import Client
 from solvent.runtime.codec import encode
@@ -50,10 +50,9 @@ route_options = combine(
 )
 payment_options = combine(
     click.option("--for", "purpose", required=True, help="Record this purpose on chain."),
-    renamed_option(
+    click.option(
         "--installments",
         "parts",
-        old_flag="--parts",
         default=1,
         type=click.IntRange(1, 12),
         help="Pay in this many equal installments. Default: 1.",
@@ -64,7 +63,7 @@ payment_options = combine(
 )
 
 
-@click.group(cls=Group, old_names={"rules": "upgrade"})
+@click.group(cls=Group)
 def propose() -> None:
     """Propose a referendum, and show what it would change.
 

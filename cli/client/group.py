@@ -18,7 +18,7 @@ from solvent.runtime.pallets import groups
 GROUP = click.argument("group")
 
 
-@click.group(name="group", cls=Group, old_names={"ask": "join", "admit": "add", "disband": "delete"})
+@click.group(name="group", cls=Group)
 def command() -> None:
     """Manage groups: allowlists of workers for private tasks.
 

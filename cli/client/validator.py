@@ -20,10 +20,8 @@ from solvent.node.keystore import PASSWORD_VARIABLE, open_key
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import session, staking, system
 
-OLD_NAMES = {"export-memory": "export-signing-history", "import-memory": "import-signing-history"}
 
-
-@click.group(name="validator", cls=Group, old_names=OLD_NAMES)
+@click.group(name="validator", cls=Group)
 def command() -> None:
     """Manage a validator's stake, session keys and candidacy.
 

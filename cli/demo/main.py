@@ -20,7 +20,7 @@ from solvent.cli.commands import Command
 from solvent.cli.dispute_report import DisputeRecord, dispute_document, read_disputes, show_leaf, show_moves
 from solvent.cli.node.temporary_chains import temporary_chain
 from solvent.cli.node_packages import require_node
-from solvent.cli.options import option_with_default, renamed_option
+from solvent.cli.options import option_with_default
 from solvent.cli.output import Printer, Styled, print_json, print_table, show_amount
 from solvent.cli.paths import UserPath
 from solvent.cli.processes import INTERRUPTED, ROOT, ChildProcesses, interrupt
@@ -63,10 +63,9 @@ class DemoCommand(Command):
 
 
 @click.command(name="demo", cls=DemoCommand)
-@renamed_option(
+@click.option(
     "--scenario",
     "story",
-    old_flag="--story",
     type=click.Choice(["", *STORIES]),
     default=CHEATED,
     show_default=True,

@@ -14,7 +14,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from solvent.cli.options import IP_ADDRESS, MIB, Mebibytes, SizeType, combine, option_with_default, renamed_option
+from solvent.cli.options import IP_ADDRESS, MIB, Mebibytes, SizeType, combine, option_with_default
 from solvent.cli.output import AMOUNT, warn
 from solvent.cli.suri import OWN_SURI_HELP, SURI_HELP, read_secret
 from solvent.cli.url_options import S3_VARIABLE, list_allowed
@@ -246,9 +246,8 @@ _OPTIONS = combine(
         "--rpc-max-request-size", DEFAULTS.message_bytes // MIB, Mebibytes(1, 64), "Limit a request to this many MiB."
     ),
     option_with_default("--rpc-max-batch", DEFAULTS.batch, click.IntRange(1), "Limit a batch to this many calls."),
-    renamed_option(
+    click.option(
         "--rpc-max-buffered",
-        old_flag="--rpc-max-held",
         default=DEFAULTS.held_bytes // MIB,
         show_default=True,
         type=Mebibytes(1),

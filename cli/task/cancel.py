@@ -16,7 +16,7 @@ from solvent.ml.submitter.tasks.snapshots import take_snapshot
 
 @click.command(cls=Command)
 @task_command
-@signer_option("Sign with the task's submitter.", was_suri=True)
+@signer_option("Sign with the task's submitter.")
 def cancel(name: bytes, suri: str, url: str, as_json: bool) -> None:
     """Cancel TASK before training starts.
 

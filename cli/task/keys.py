@@ -17,7 +17,7 @@ from solvent.ml.submitter.tasks.private_tasks import keys_folder, restore_keys
 
 @click.command(name="keys", cls=Command)
 @TASK_ARGUMENT
-@signer_option("Sign with the task's submitter, or an allowlisted worker.", was_suri=True)
+@signer_option("Sign with the task's submitter, or an allowlisted worker.")
 @option(
     "--without", multiple=True, type=ACCOUNT, metavar="WORKER", help="Rotate the key to exclude WORKER; repeatable."
 )

@@ -316,7 +316,7 @@ task_options = combine(
     JSON,
 )
 """The parameters of a command that prices a task. `take_request` reads them."""
-PAYER = signer_option("Pay from this account.", was_suri=True)
+PAYER = signer_option("Pay from this account.")
 BUDGET = option(
     "--budget",
     type=AMOUNT,

@@ -38,7 +38,7 @@ from solvent.runtime.pallets.tasks import OVER
 @option("--state", type=OUTPUT_FILE, help="Also write the training state with the optimizer, for --continue.")
 @option("--bundle", type=UserPath(), help="Score on this compiled folder. Default: the submitted one.")
 @shared.threads_option(help="Threads for scoring the model.")
-@signer_option("Act as the task's submitter, or a reader of a private task.", required=False, was_suri=True)
+@signer_option("Act as the task's submitter, or a reader of a private task.", required=False)
 def result(
     name: bytes, out: Path, folder: Path | None, bundle: Path | None, url: str, as_json: bool, **options: Any
 ) -> None:

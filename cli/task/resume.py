@@ -20,9 +20,7 @@ from solvent.ml.submitter.run import Run
 
 @click.command(cls=Command)
 @click.argument("name")
-@signer_option(
-    "Pay from the run's account. Default on a development chain: //Submitter.", required=False, was_suri=True
-)
+@signer_option("Pay from the run's account. Default on a development chain: //Submitter.", required=False)
 @option("--budget", type=AMOUNT, help="Change the run's budget, in SOLV. It includes fees and past payments.")
 @option("--out", type=OUTPUT_FILE, help="Write the model to this file. Default: the one that the run started with.")
 @NODE_URL

@@ -29,7 +29,6 @@ from solvent.ml.submitter.run import connect
 @signer_option(
     "Post a dispute's bond from this account. Default on a development chain: //Submitter.",
     required=False,
-    was_suri=True,
 )
 @threads_option(help="Threads for the replay.")
 def verify(name: bytes, segments: int | str, suri: str | None, threads: int, url: str, as_json: bool) -> None:

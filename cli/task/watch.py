@@ -30,7 +30,7 @@ WATCHING = "Demands the model if it is withheld, and rotates keys if a worker le
 @click.command(cls=Command)
 @task_command
 @click.option("--timeout", type=float, help="Stop following after this many seconds.")
-@signer_option(f"Act as the task's submitter. {WATCHING}", required=False, was_suri=True)
+@signer_option(f"Act as the task's submitter. {WATCHING}", required=False)
 def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_json: bool) -> None:
     """Follow TASK until it ends. The exit code is 0 only if it settled.
 

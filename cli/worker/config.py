@@ -17,8 +17,10 @@ from typing import Any
 
 import click
 
-from solvent.cli.commands import RenamedOption, describe_conflict
 from solvent.text_files import UnreadableFile, read_text_file
+
+RENAMED_KEYS = {"suri": "from", "patience": "node-timeout"}
+"""Keys in stored files -> their options."""
 
 
 def read_config(ctx: click.Context, _: click.Parameter, path: Path | None) -> Path | None:
@@ -35,7 +37,7 @@ def read_config(ctx: click.Context, _: click.Parameter, path: Path | None) -> Pa
         long_name(parameter): parameter for parameter in ctx.command.params if parameter.name not in ("config", "help")
     }
     ctx.default_map = {}
-    for key, value in _rename_old_keys(path, settings, ctx.command.params).items():
+    for key, value in _rename_keys(path, settings).items():
         if key not in options:
             raise click.UsageError(
                 f"{path}: {key} is not an option of solvent worker {ctx.command.name}{_advice(key, options)}"
@@ -44,25 +46,22 @@ def read_config(ctx: click.Context, _: click.Parameter, path: Path | None) -> Pa
     return path
 
 
-def _rename_old_keys(path: Path, settings: dict[str, Any], options: list[click.Parameter]) -> dict[str, Any]:
-    """Return the settings under today's names. Raises `click.UsageError` if both names have different values."""
-    renamed = dict(settings)
-    for option in options:
-        if not isinstance(option, RenamedOption):
-            continue
-        key = long_name(option)
-        old_key = option.old_flag.removeprefix("--")
-        if old_key in renamed:
-            value = renamed.pop(old_key)
-            if renamed.setdefault(key, value) != value:
-                raise click.UsageError(f"{path}: {describe_conflict(key, old_key)}")
+def _rename_keys(path: Path, settings: dict[str, Any]) -> dict[str, Any]:
+    """Return the settings under their options' names. Raises `click.UsageError` if one has two different values."""
+    renamed: dict[str, Any] = {}
+    for key, value in settings.items():
+        name = RENAMED_KEYS.get(key, key)
+        if renamed.setdefault(name, value) != value:  # the message leaves out the values, which may be secrets
+            old_key = next(old for old, new in RENAMED_KEYS.items() if new == name)
+            raise click.UsageError(
+                f"{path}: {old_key} is the old name of {name}, and they have different values: give only {name}"
+            )
     return renamed
 
 
 def long_name(option: click.Parameter) -> str:
     """Return the option's name as it is typed, without dashes before it."""
-    flag = option.flag if isinstance(option, RenamedOption) else max(option.opts, key=len)
-    return flag.removeprefix("--")
+    return max(option.opts, key=len).removeprefix("--")
 
 
 def _advice(key: str, options: dict[str, click.Parameter]) -> str:

@@ -24,7 +24,6 @@ from solvent.cli.options import (
     SizeType,
     combine,
     option_with_default,
-    renamed_option,
 )
 from solvent.cli.output import ACCOUNT, AMOUNT, print_json, say
 from solvent.cli.paths import UserPath
@@ -100,7 +99,7 @@ _options = combine(
         help="Read options from this TOML file, under the same names. The command line overrides it.",
     ),
     NODE_URL,
-    signer_option("Sign with this worker's account.", was_suri=True),
+    signer_option("Sign with this worker's account."),
     _password_file,
     click.option(
         "--device",
@@ -156,10 +155,9 @@ _options = combine(
         "Serve metrics on the interface with this address; 0.0.0.0 or :: for all.",
     ),
     option_with_default("--log-format", "text", click.Choice(["text", "json"]), "Write logs as text or as JSON lines."),
-    renamed_option(
+    click.option(
         "--node-timeout",
         "patience",
-        old_flag="--patience",
         metavar="SECONDS",
         type=click.FloatRange(0),
         help="Exit if the node is unreachable for this many seconds. Default: wait indefinitely.",
@@ -335,10 +333,9 @@ def solver(states_url: str, corrupt_step: int | None, corrupt_value: int | None,
 @_options
 @_offer_options
 @_strategy_options("verifier")
-@renamed_option(
+@click.option(
     "--accomplice-of",
     "friend",
-    old_flag="--friend",
     type=ACCOUNT,
     help="With --strategy accomplice: pass this solver's proofs without replaying them.",
 )
@@ -442,7 +439,7 @@ def status(account: bytes, url: str, as_json: bool, work_dir: Path | None = None
 
 
 @command.command()
-@signer_option("Sign with this worker's account.", was_suri=True, allows_proxy=False)
+@signer_option("Sign with this worker's account.", allows_proxy=False)
 @_password_file
 @NODE_URL
 def leave(suri: str, password_file: Path | None, url: str) -> None:

@@ -49,7 +49,7 @@ class Build:
 
     def submit(self, file: Path, url: str, *options: object) -> bytes:
         """Submit a task, and return its id."""
-        output = self.solvent("task", "submit", file, "--url", url, "--suri", "//Submitter", "--yes", *options)
+        output = self.solvent("task", "submit", file, "--url", url, "--from", "//Submitter", "--yes", *options)
         (task_id,) = re.findall(r"Submitted task 0x([0-9a-f]{64})", output)
         return bytes.fromhex(task_id)
 
@@ -67,7 +67,7 @@ CURRENT = Build(ROOT)
 
 def worker_arguments(role: str, url: str, folder: Path) -> list[str]:
     """Return the arguments of ``solvent`` that run a worker in a subfolder."""
-    return ["worker", role, "--url", url, "--suri", WORKERS[role], "--work-dir", str(folder / role)]
+    return ["worker", role, "--url", url, "--from", WORKERS[role], "--work-dir", str(folder / role)]
 
 
 def are_workers_ready(client: Client) -> bool:

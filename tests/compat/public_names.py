@@ -15,7 +15,6 @@ from types import ModuleType
 from typing import Any
 
 from deploy.api_reference import BLOCK, PAGE, parse_entry
-from solvent.compat.tables import OLD_NAMES
 
 PALLETS = "solvent.runtime.pallets"
 
@@ -59,7 +58,7 @@ def filter_members(owner: Any, pattern: str) -> list[str]:
 def offered_by(module: ModuleType) -> list[str]:
     """Return what a module exports, or else defines. A pallet's package imports only in order to export."""
     if "__all__" in vars(module):
-        return [name for name in module.__all__ if name not in OLD_NAMES.get(module.__name__, ())]
+        return list(module.__all__)
     is_pallet_package = hasattr(module, "__path__") and module.__name__.startswith(f"{PALLETS}.")
     symbols = symtable(inspect.getsource(module), module.__name__, "exec").get_symbols()
     names = [

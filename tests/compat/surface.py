@@ -1,7 +1,7 @@
 """What programs may rely on, read from the Solvent that Python finds.
 
 ``python -m tests.compat.surface`` prints it as JSON. With ``--record VERSION`` it is written to
-``data/VERSION/surface.json.xz``, and `test_surface.py` holds every later commit to it.
+``data/VERSION/surface.json.xz``, and `test_surface.py` holds the next release to it.
 
 A surface has five parts, each a table by name, and `breaks.py` has a rule for each:
 
@@ -10,7 +10,7 @@ A surface has five parts, each a table by name, and `breaks.py` has a rule for e
 - ``takes``: what commands, RPC methods and genesis files accept, as JSON schemas.
 - ``gives``: what RPC methods answer, as JSON schemas.
 - ``exact``: what is written to disks and wires or asked for by name: records, calls, events, storage, metrics,
-  module paths, the settings of task files, and the names of the JavaScript package.
+  the settings of task files, and the names of the JavaScript package.
 """
 
 from __future__ import annotations
@@ -24,7 +24,6 @@ import pkgutil
 import re
 import sys
 import typing
-import warnings
 from collections.abc import Iterable, Iterator
 from importlib import import_module
 from itertools import count
@@ -35,8 +34,6 @@ from unittest.mock import MagicMock
 
 import click
 
-from solvent.compat.tables import MOVED_MODULES
-from tests.compat.old_names import SOURCES
 from tests.compat.public_names import find_public_names
 from tests.compat.sources import find_javascript, find_settings
 
@@ -48,13 +45,13 @@ DATA = Path(__file__).parent / "data"
 """A folder for each release, named by its version."""
 SURFACE_FILE = "surface.json.xz"
 ENCODING = (
-    "runtime.registry",
-    "runtime.vm.program",
-    "chain.messages",
-    "chain.store",
-    "chain.warp",
-    "ml.bundle",
-    "ml.artifacts",
+    "solvent.runtime.registry",
+    "solvent.runtime.vm.program",
+    "solvent.chain.network.messages",
+    "solvent.chain.storage.store",
+    "solvent.chain.sync.warp",
+    "solvent.ml.training.bundle",
+    "solvent.ml.training.artifacts",
 )
 """Modules that bring all records with them."""
 OF_THE_MACHINE = "solvent simulate --jobs"
@@ -62,34 +59,26 @@ OF_THE_MACHINE = "solvent simulate --jobs"
 
 
 def read_surface(python: Iterable[str] = ()) -> Surface:
-    """All of it; of Python the given names as far as they exist, else every public or released one."""
+    """All of it; of Python the given names as far as they exist, else every public one."""
     surface: Surface = {part: {} for part in ("python", "methods", "takes", "gives", "exact")}
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)  # for modules that have moved
-        for read in READERS:
-            for part, name, said in read():
-                surface[part][name] = said
-        for name in python or sorted({*find_public_names(), *released_names()}):
-            try:
-                surface["python"][name] = describe(pkgutil.resolve_name(name))
-            except (ImportError, AttributeError):
-                continue  # the comparison misses it
+    for read in READERS:
+        for part, name, said in read():
+            surface[part][name] = said
+    for name in python or sorted(find_public_names()):
+        try:
+            surface["python"][name] = describe(pkgutil.resolve_name(name))
+        except (ImportError, AttributeError):
+            continue  # the comparison misses it
     return surface
 
 
 # --- Python
 
 
-def read_module_paths() -> Iterator[Fact]:
-    """Every path that has a file or a row. Pickles and journals name modules, whether they are public or not."""
-    for path in (*SOURCES, *MOVED_MODULES):
-        yield "exact", f"module {path}", None
-
-
 def describe(value: Any) -> str | list[str] | None:
     """The parameters of what can be called, the ancestors of an exception, None for the rest."""
     if inspect.isclass(value) and issubclass(value, BaseException):
-        return [name for base in value.__mro__ for name in list_class_names(base)]
+        return [base.__name__ for base in value.__mro__]
     if not (inspect.isclass(value) or inspect.isroutine(value)) or isinstance(value, enum.EnumMeta):
         return None
     try:
@@ -97,15 +86,6 @@ def describe(value: Any) -> str | list[str] | None:
     except (TypeError, ValueError):
         return None
     return signature(each for one in parameters for each in spell_out(one, value))
-
-
-def list_class_names(kind: type) -> list[str]:
-    """A class's name, and the aliases that its module keeps for it if it is one of Solvent's."""
-    if not kind.__module__.startswith("solvent."):
-        return [kind.__name__]
-    members = vars(import_module(kind.__module__))
-    aliases = [name for name, member in members.items() if member is kind and name != kind.__name__]
-    return [kind.__name__, *aliases]
 
 
 def spell_out(parameter: inspect.Parameter, function: Any) -> list[tuple[str, Any, bool]]:
@@ -143,16 +123,15 @@ def read_commands() -> Iterator[Fact]:
             if f"{name} {flags[0]}" == OF_THE_MACHINE:
                 schema["default"] = None
             fields |= dict.fromkeys(flags, schema)
-            # A renamed option is required under either name, and releases know it by the old one.
-            required += [getattr(one, "old_flag", None) or flags[0]] if one.required else []
+            required += [flags[0]] if one.required else []
             if one.envvar:
                 yield "exact", f"${one.envvar} for {name} {flags[0]}", None
         yield "takes", name, {"properties": fields, "required": required}
         if isinstance(command, click.Group):
-            for child in (*command.list_commands(ctx), *getattr(command, "old_names", ())):
+            for child in command.list_commands(ctx):
                 yield from walk(f"{name} {child}", command.get_command(ctx, child) or command)
 
-    return walk("solvent", import_module("cli.families").solvent)
+    return walk("solvent", import_module("solvent.cli.root").solvent)
 
 
 def option_schema(one: click.Parameter, ctx: click.Context) -> dict[str, Any]:
@@ -170,8 +149,8 @@ def option_schema(one: click.Parameter, ctx: click.Context) -> dict[str, Any]:
 
 
 def read_methods() -> Iterator[Fact]:
-    table, version = import_module("rpc.methods").TABLE, import_module("node.config").VERSION
-    openrpc = import_module("rpc.openrpc")
+    table, version = import_module("solvent.rpc.methods.registry").TABLE, import_module("solvent.node.config").VERSION
+    openrpc = import_module("solvent.rpc.openrpc")
     document = openrpc.build_document(table, version)
     for method in document["methods"]:
         name, parameters = method["name"], method["params"]
@@ -192,7 +171,7 @@ def read_methods() -> Iterator[Fact]:
 
 
 def read_genesis() -> Iterator[Fact]:
-    genesis = import_module("runtime.genesis")
+    genesis = import_module("solvent.runtime.genesis")
     for name, fields in {"genesis file": genesis.FIELDS, "raw genesis file": genesis.RAW_FIELDS}.items():
         kinds = {field: {"type": kind.__name__} for field, kind in (fields | genesis.OPTIONAL_FIELDS).items()}
         yield "takes", name, {"properties": kinds, "required": list(fields)}
@@ -213,9 +192,9 @@ def read_records() -> Iterator[Fact]:
             yield kind
             yield from walk(kind)
 
-    for kind in walk(import_module("runtime.codec").Record):
+    for kind in walk(import_module("solvent.runtime.codec").Record):
         # Without those of tests, and of the index, which is made again when its records change.
-        if not kind.__module__.startswith(("tests.", "rpc.", "solvent.rpc.")):
+        if not kind.__module__.startswith(("tests.", "solvent.rpc.")):
             hints = typing.get_type_hints(kind, include_extras=True)
             fields = ", ".join(f"{name}: {layout(hints[name])}" for name in kind.__struct_fields__)
             yield "exact", f"record {kind.__struct_config__.tag}({fields})", None
@@ -236,7 +215,7 @@ def layout(kind: Any) -> str:
 
 
 def read_pallets() -> Iterator[Fact]:
-    for pallet in import_module("runtime.registry").PALLETS:
+    for pallet in import_module("solvent.runtime.registry").PALLETS:
         for name, call in (pallet.calls | pallet.inherents).items():
             yield "exact", f"call {pallet.name}.{name}", layout(call.arguments)
         for name, kind in pallet.events.items():
@@ -246,15 +225,15 @@ def read_pallets() -> Iterator[Fact]:
         for name, item in pallet.storage.items():
             kinds = (item.key_kind, item.value_kind) if hasattr(item, "key_kind") else (item.kind,)
             yield "exact", f"storage {pallet.name}.{name}", " -> ".join(map(layout, kinds))
-    for opcode in import_module("runtime.vm.opcodes").Opcode:
+    for opcode in import_module("solvent.runtime.vm.opcodes").Opcode:
         yield "exact", f"opcode {opcode.name}", int(opcode)
-    for name in import_module("runtime.vm.operators").OPERATORS:
+    for name in import_module("solvent.runtime.vm.operators").OPERATORS:
         yield "exact", f"operator {name}", None
 
 
 def read_metrics() -> Iterator[Fact]:
     """What Prometheus gets of a node and of a worker that have done one of everything."""
-    state = import_module("runtime.state")
+    state = import_module("solvent.runtime.state")
     node, gate, session = MagicMock(), MagicMock(), MagicMock()
     node.name = node.version = "1"
     node.ledger.state.return_value = state.State(state.MemoryBackend())
@@ -264,8 +243,8 @@ def read_metrics() -> Iterator[Fact]:
     session.metrics.calls = {("call", True): 1}
     session.metrics.progress = {b"": MagicMock()}
     collectors = (
-        import_module("rpc.metrics").NodeCollector(node, gate),
-        import_module("cli.worker_metrics").WorkerCollector(session, "solver"),
+        import_module("solvent.rpc.transport.metrics").NodeCollector(node, gate),
+        import_module("solvent.cli.worker.metrics").WorkerCollector(session, "solver"),
     )
     for family in (family for collector in collectors for family in collector.collect()):
         for sample in family.samples:
@@ -290,7 +269,6 @@ def read_javascript() -> Iterator[Fact]:
 
 
 READERS = (
-    read_module_paths,
     read_commands,
     read_methods,
     read_genesis,
@@ -312,11 +290,6 @@ def find_releases(file: str) -> list[str]:
 
 def load_surface(version: str) -> Surface:
     return json.loads(lzma.decompress((DATA / version / SURFACE_FILE).read_bytes()))
-
-
-def released_names() -> set[str]:
-    """The Python names that any release has offered. They stay public, whether the API reference lists them or not."""
-    return {name for version in find_releases(SURFACE_FILE) for name in load_surface(version)["python"]}
 
 
 def main() -> None:

@@ -125,9 +125,9 @@ def test_a_chain_that_rehearsed_is_exported_and_executes_again_from_genesis(file
 @each("signed.json")
 def test_a_validator_keeps_its_signing_history(file: Path, tmp_path: Path) -> None:
     chain, folder = ("--chain", file.with_name("genesis-net.json")), ("--base-path", tmp_path / "moved")
-    solvent("validator", "import-memory", *chain, *folder, file)
+    solvent("validator", "import-signing-history", *chain, *folder, file)
     solvent("import-blocks", *chain, *folder, file.with_name("net.blocks"))
-    solvent("validator", "export-memory", *folder, tmp_path / "again.json")
+    solvent("validator", "export-signing-history", *folder, tmp_path / "again.json")
     assert json.loads((tmp_path / "again.json").read_text()) == json.loads(file.read_text())
 
 

@@ -58,7 +58,7 @@ class Released:
 
     def submit(self, file: Path, *options: str) -> bytes:
         """Have a task trained; returns its id."""
-        command = self.command("task", "submit", str(file), *self.url, "--suri", "//Submitter", "--yes", *options)
+        command = self.command("task", "submit", str(file), *self.url, "--from", "//Submitter", "--yes", *options)
         done = subprocess.run(
             command, cwd=self.folder, env=self.environment, capture_output=True, text=True, check=False
         )
@@ -71,7 +71,7 @@ class Released:
         """A worker that runs until the end; returns its log."""
         folder.mkdir()
         with (folder / "log").open("wb") as log:
-            command = self.command("worker", role, *self.url, "--suri", f"//{role.title()}", "--work-dir", str(folder))
+            command = self.command("worker", role, *self.url, "--from", f"//{role.title()}", "--work-dir", str(folder))
             worker = subprocess.Popen(
                 [*command, *options], cwd=self.folder, env=self.environment, stdout=log, stderr=log
             )

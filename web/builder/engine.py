@@ -80,7 +80,7 @@ def _collect_libraries(cache: Path) -> dict[str, bytes]:
 
 
 def _collect_solvent(cache: Path) -> dict[str, bytes]:
-    files = _read_files(ROOT, ("solvent/**/*.py", "solvent/compat/*.txt"))  # ** follows no symbolic link
+    files = _read_files(ROOT, ["solvent/**/*.py"])  # ** follows no symbolic link
     files |= {f"solvent/{name}": content for name, content in _read_files(ROOT, SOURCE_PATTERNS).items()}
     files |= _read_files(ROOT, ("web/__init__.py", "web/python/*.py", "web/adapters/*.py"))
     files |= _read_files(WEB / "adapters", ["nacl/*.py"])

@@ -28,7 +28,6 @@ INSIDE = (
     "/unittest/",
     "<frozen ",
     f"{Path(__file__).parents[1]}/",
-    "/solvent/compat/",
     "<eval_with_key>",
     "<string>",
 )

@@ -13,9 +13,7 @@ import pytest
 from solvent import Run, Shards
 from solvent.certificates import verify_folder
 from solvent.certificates.records import SettledTask
-from solvent.compat.shims.certified_shards import rebuild_shards
 from solvent.ml.certificates import shards
-from solvent.ml.certificates.scalar_draws import read_scalars, read_value
 from solvent.ml.certificates.task_compilation import open_source
 from solvent.ml.submitter.tasks import task_files
 from solvent.ml.training import updates
@@ -179,13 +177,3 @@ def test_inputs_that_differ_in_rounding_are_no_forgery(sharded: Sharded, tmp_pat
         document = verify(notebook.site, folder, "--task", file)
         assert document["verdict"] == "unconfirmed"
         assert finding in document["error"]
-
-
-def test_rebuild_shards_takes_its_arguments_of_0_4_0(sharded: Sharded, tmp_path: Path) -> None:
-    certified = verify_folder(sharded.folder, sharded.notebook.site.genesis).certified
-    first = next(task for task in certified.lineage.values() if not task.origins)
-    bias = read_value(read_scalars(certified.programs[first.spec.init_program])["model.1.bias"])
-    file = tmp_path / "fixed_bias.py"
-    file.write_text(change_task(f"torch.nn.init.constant_(model[1].bias, {bias})"))
-    bundles = rebuild_shards(certified, file, scratch=tmp_path / "scratch", halves={})
-    assert bundles.keys() == certified.lineage.keys()
