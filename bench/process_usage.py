@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
@@ -47,14 +46,6 @@ class Stopwatch:
         if self._helper is None:
             return time.process_time()
         return time.process_time() + seconds_of(self._helper)
-
-
-@contextmanager
-def timing(stages: dict[str, Spent], name: str, helper: int) -> Iterator[None]:
-    """Record under a name the time of a part of the work, in this process and a helper process."""
-    stopwatch = Stopwatch(helper)
-    yield
-    stages[name] = stopwatch.read()
 
 
 def cpu_seconds(work: Callable[[], object], times: int) -> float:

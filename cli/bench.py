@@ -20,15 +20,15 @@ from solvent.runtime.releases import DIGESTS
 
 SECTIONS = {
     "Training": (
-        *("exact", "finetune", "large", "int8", "evaluation", "padding", "operators", "compiling", "estimates"),
+        *("exact", "finetune", "large", "int8", "evaluation", "padding", "operators"),
         *("workloads", "spread", "privacy"),
     ),
     "Kernels": ("functions", "cross", "exhaustive", "sanitize", "gpu"),
-    "Verification": ("protocol", "audit", "disputes", "states", "detection", "tolerance", "noise", "leaps"),
+    "Verification": ("protocol", "audit", "disputes", "detection", "tolerance", "noise", "leaps"),
     "Incentives": ("economics", "profit", "adversaries", "validators"),
     "Chain and network": (
-        *("network", "transfers", "capacity", "growth", "weights", "rpc", "calls", "sync", "blobs"),
-        *("recovery", "upgrade", "referendum"),
+        *("network", "transfers", "capacity", "growth", "weights", "rpc", "sync", "blobs"),
+        *("recovery", "referendum"),
     ),
 }
 
@@ -455,18 +455,6 @@ def tolerance(quick: bool, as_json: bool, picture: Path | None) -> None:
 @click.option(
     "--baseline",
     type=UserPath(exists=True, dir_okay=False),
-    help="Also run the load with the workers of this `solvent` executable, such as an older release's.",
-)
-def calls(quick: bool, as_json: bool, baseline: Path | None) -> None:
-    """Count the RPC calls that a solver and a verifier need for 40 tasks."""
-    measure("network.calls", quick, as_json, baseline=baseline and baseline.absolute())
-
-
-@command.command()
-@bench_options
-@click.option(
-    "--baseline",
-    type=UserPath(exists=True, dir_okay=False),
     help="Also sync a node of this `solvent` executable, such as an older release's. Each syncs from the other.",
 )
 def sync(quick: bool, as_json: bool, baseline: Path | None) -> None:
@@ -503,13 +491,6 @@ def recovery(quick: bool, as_json: bool, docker: bool) -> None:
         fail("a node lost a finalized block: see above")
     if report.figures["worst_recovery_seconds"] is None:
         fail("finality did not resume in time: see above. If other programs use this machine's cores, stop them")
-
-
-@command.command()
-@bench_options
-def upgrade(quick: bool, as_json: bool) -> None:
-    """Test a runtime upgrade on containers of release 0.1.0, with a running task and a lagging validator."""
-    measure_on_cluster("network.upgrade", quick, as_json)
 
 
 @command.command()
@@ -556,15 +537,9 @@ WITHOUT_OPTIONS = {
         "Compare the gas of fine-tuning on chats with that of dynamically padded batches.\n\n"
         "It needs transformers and peft.",
     ),
-    "estimates": ("training.estimates", "Compare the resource estimates of `task compile` with measurements."),
-    "compiling": ("training.compiling", "Time `task compile` against torch.export on the same models."),
     "workloads": (
         "market.workloads",
         "Compare data-parallel training on 2, 4 and 8 solvers with one: loss, time and cheating.",
-    ),
-    "states": (
-        "training.states",
-        "Measure checkpoint traffic by model size: all states, or only those that are needed.",
     ),
     "disputes": ("training.disputes", "Measure a dispute's moves, bytes and chain time by model size."),
     "detection": (

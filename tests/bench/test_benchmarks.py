@@ -12,11 +12,10 @@ import solvent.bench.network.rpc
 import solvent.bench.network.sync
 import solvent.bench.network.transfers
 import solvent.bench.training.disputes
-import solvent.bench.training.estimates
 import solvent.bench.training.exact
 import solvent.bench.weights.fat_task
 import solvent.bench.weights.table
-from solvent.bench.report import Report, percentile, silent
+from solvent.bench.report import Report, percentile
 from solvent.bench.training.exact_sides import SideError, SideProcess
 from solvent.chain.sync.warp import MIN_GAP
 from solvent.cli.bench import command
@@ -156,13 +155,3 @@ def test_calls_are_measured_over_every_transport() -> None:
         assert all(row[f"{transport}_{batch}"]["per_second"] > 0 for row in rows)
     assert figures["heads"]["blocks"] > 0
     assert figures["heads"]["told_share"] > 0
-
-
-@pytest.mark.extended
-def test_estimates_are_compared_with_whole_runs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(solvent.bench.training.estimates, "TASKS", {"mnist": 20})
-    figures = require_document(solvent.bench.training.estimates.run(True, silent), "estimates")
-    found = figures["mnist"]
-    assert isinstance(found, dict)
-    assert found["steps"] == 12
-    assert found["estimated_s"] > 0 < found["actual_s"]

@@ -109,7 +109,7 @@ def test_volumes_of_a_release_come_up_whole_and_can_be_upgraded(
         sed -i -E 's/image: solvent-(node|worker)$/&:{release}/' docker-compose.yml
         sed -i "s/10.30.33/$SOLVENT_SUBNET/g; s/:9944:9944/:$SOLVENT_RPC_PORT:9944/" docker-compose.yml
         docker compose up --build --wait
-        docker compose run --rm cli task submit examples/mnist.py --from //Submitter --steps 100 --yes
+        docker compose run --rm cli task submit examples/mnist.py --suri //Submitter --steps 100 --yes
         docker compose run --rm cli task watch mnist
     """)
     assert machine.call("rpc", "system_rules")["version"] == version

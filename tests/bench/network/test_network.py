@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 from click.testing import CliRunner
 
-from solvent.bench.network import cluster_docker, recovery, referendum, throughput, upgrade
+from solvent.bench.network import cluster_docker, recovery, referendum, throughput
 from solvent.bench.network.cluster import NODES, VALIDATORS, ChainView, ClusterError
 from solvent.bench.network.recovery import Fault, Observer, Recovery
 from solvent.bench.network.throughput import (
@@ -205,70 +205,6 @@ def test_presigned_transfers_verify_and_count_each_accounts_nonces() -> None:
     extrinsics = [decode_extrinsic(transfer) for transfer in transfers]
     nonces = [[one.nonce for one in extrinsics if one.signer == account.public] for account in accounts]
     assert nonces == [[0, 1, 2], [0, 1], [0, 1]]
-
-
-class ScriptedUpgrade:
-    """A network whose blocks pass as it is asked, with four validators that follow the rules of their release."""
-
-    def __init__(self, slashes: list[str], seconds_to_install: int = 2) -> None:
-        self.genesis: dict[str, Any] = {}
-        self.block, self.new, self.slashes, self.slow = 0, set[str](), slashes, seconds_to_install
-
-    def begin(self) -> None:
-        self.block = 1
-
-    def compose(self, *arguments: str) -> str:
-        return ""
-
-    def install(self, node: str) -> None:
-        self.new.add(node)
-        self.block += self.slow
-
-    def finalized(self, node: str) -> int:
-        self.block += 1
-        height = self.genesis.get("upgrades", {"2": self.block})["2"]
-        return self.block if node in self.new else min(self.block, height - 1)
-
-    def task(self) -> dict[str, Any]:
-        self.block += 1
-        return {"solver": "Solver", "status": "settled" if self.block > 100 else "training"}
-
-    def call(self, node: str, method: str, *parameters: Any) -> Any:
-        height = self.genesis["upgrades"]["2"]
-        validators = [name for name in VALIDATORS if name in self.new]
-        return {
-            "system_rules": {
-                "version": 1 + (self.block >= height),
-                "upgrades": [{"height": hex(height)}],
-            },
-            "explorer_validators": {"validators": VALIDATORS},
-            "explorer_blocks": {
-                "items": [{"author": name, "finalized": True, "number": hex(self.block)} for name in validators]
-            },
-            "explorer_events": {"items": self.slashes},
-        }[method]
-
-
-def test_an_upgrade_is_reported_from_the_release_to_the_last_validator(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster_docker, "sleep", lambda seconds: None)
-    network = ScriptedUpgrade([])
-    report = upgrade.upgrade(network, silent)
-    assert network.new == {*VALIDATORS, *upgrade.READERS}
-    messages = [what for _, what in report.figures["seen"]]
-    assert messages[-1] == "validator-4 makes blocks that are final, and nobody was slashed"
-    assert f"runtime version 1 is active; version 2 is scheduled for block {report.figures['height']}" in messages
-
-
-@pytest.mark.parametrize(
-    ("slashes", "seconds", "words"),
-    [(["validator-4"], 2, "somebody was slashed"), ([], 30, "longer than the 60 blocks")],
-)
-def test_a_failed_upgrade_gives_no_result(
-    monkeypatch: pytest.MonkeyPatch, slashes: list[str], seconds: int, words: str
-) -> None:
-    monkeypatch.setattr(cluster_docker, "sleep", lambda seconds: None)
-    with pytest.raises(ClusterError, match=words):
-        upgrade.upgrade(ScriptedUpgrade(slashes, seconds), silent)
 
 
 class ScriptedVoting(referendum.Voting):
