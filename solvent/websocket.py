@@ -12,149 +12,24 @@ With ``reconnect=True`` a subscription survives a restart of the node, and repor
 from __future__ import annotations
 
 import json
-import socket
 import time
-from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
-from urllib.parse import urlsplit
 
-from wsproto import ConnectionType, WSConnection
-from wsproto.events import AcceptConnection, CloseConnection, Event, Message, Ping, RejectConnection, Request
-from wsproto.utilities import RemoteProtocolError
-
-from solvent.connection.http_proxy import find_http_proxy
-from solvent.connection.tls import build_tls_context
 from solvent.connection.transport import Transport
 from solvent.errors import (
-    BadAddress,
     BadAnswer,
     NodeUnreachable,
-    RateLimited,
     SubscriptionEnded,
     WaitTimedOut,
     rpc_error,
 )
 
-RECEIVE_BYTES = 64 * 1024
 RECONNECT_SECONDS = 0.2
 FOLLOW_SECONDS = 0.5
 """How often a waiting subscription checks whether its client has moved to another node."""
-SILENCE = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
-"""TCP keepalive: the idle seconds before the first probe, the seconds between probes, and their number."""
-
-
-class WebSocket:
-    """Text messages to and from one node. Mutable; `close` it, or use it as a context."""
-
-    def __init__(self, url: str, timeout: float) -> None:
-        """Connect to the node at an ``http`` or ``https`` (or ``ws``, ``wss``) address.
-
-        Raises `BadAddress` or `NodeUnreachable`.
-        """
-        address = urlsplit(url)
-        secure = address.scheme in ("https", "wss")
-        if address.scheme not in ("http", "https", "ws", "wss") or not address.hostname:
-            raise BadAddress(f"{url!r} is not a valid node URL; example: http://127.0.0.1:9944")
-        self._url, self._timeout, self._text = url, timeout, ""
-        self._messages: deque[str] = deque()
-        port = address.port or (443 if secure else 80)
-        proxy = find_http_proxy("https" if secure else "http", address.hostname, port)
-        if proxy is not None and not proxy.can_tunnel:
-            proxy = None
-        try:
-            if proxy is None:
-                self._socket = socket.create_connection((address.hostname, port), timeout)
-            else:
-                self._socket = proxy.open_tunnel(port, timeout)
-            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            for option, value in SILENCE.items():
-                with suppress(AttributeError, OSError):  # not every system has, or accepts, all of them
-                    self._socket.setsockopt(socket.IPPROTO_TCP, getattr(socket, option), value)
-            if secure:
-                context = build_tls_context()
-                context.load_default_certs()  # subscriptions have always trusted these, whatever the variables say
-                self._socket = context.wrap_socket(self._socket, server_hostname=address.hostname)
-        except OSError as error:
-            if proxy is not None:
-                raise proxy.failure(url, error) from None
-            raise NodeUnreachable(f"no node answers at {url} ({error})") from None
-        self._connection = WSConnection(ConnectionType.CLIENT)
-        try:
-            self._write(Request(host=address.netloc, target=address.path or "/"))
-            self._wait_for_acceptance()
-        except BaseException:
-            self._socket.close()
-            raise
-
-    def _wait_for_acceptance(self) -> None:
-        while True:
-            for event in self._read(self._timeout):
-                if isinstance(event, AcceptConnection):
-                    return
-                if isinstance(event, RejectConnection) and event.status_code == 429:
-                    raise RateLimited.of_http(self._url)
-                if isinstance(event, RejectConnection):
-                    raise NodeUnreachable(f"{self._url} refused the WebSocket with HTTP status {event.status_code}")
-
-    def send(self, text: str) -> None:
-        """Send one message."""
-        self._write(Message(data=text))
-
-    def receive(self, timeout: float | None = None) -> str:
-        """Return the next message. Raises `WaitTimedOut` after ``timeout`` seconds, or `SubscriptionEnded`."""
-        deadline = None if timeout is None else time.monotonic() + timeout
-        while not self._messages:
-            left = None if deadline is None else max(deadline - time.monotonic(), 0.001)
-            for event in self._read(left):
-                if isinstance(event, Message):
-                    self._text += str(event.data)
-                    if event.message_finished:
-                        self._messages.append(self._text)
-                        self._text = ""
-                elif isinstance(event, Ping):
-                    self._write(event.response())
-                elif isinstance(event, CloseConnection):
-                    raise SubscriptionEnded(f"{self._url} closed the WebSocket (code {event.code})")
-        return self._messages.popleft()
-
-    def _write(self, event: Event) -> None:
-        try:
-            self._socket.settimeout(self._timeout)
-            self._socket.sendall(self._connection.send(event))
-        except OSError as error:
-            raise NodeUnreachable(f"the connection to {self._url} broke ({error})") from None
-
-    def _read(self, timeout: float | None) -> list[Event]:
-        try:
-            self._socket.settimeout(timeout)
-            data = self._socket.recv(RECEIVE_BYTES)
-            if not data:
-                raise SubscriptionEnded(f"{self._url} closed the connection")
-            self._connection.receive_data(data)
-            return list(self._connection.events())
-        except TimeoutError:
-            if timeout is None:
-                raise NodeUnreachable(f"the connection to {self._url} timed out") from None
-            raise WaitTimedOut(f"{self._url} sent nothing for {timeout:g} seconds") from None
-        except OSError as error:
-            raise NodeUnreachable(f"the connection to {self._url} broke ({error})") from None
-        except RemoteProtocolError as error:
-            raise BadAnswer(f"{self._url} does not speak WebSocket: {error}") from None
-
-    def close(self) -> None:
-        """Close the connection without waiting for the other side; a thread that waits in `receive` wakes up."""
-        with suppress(OSError):  # it is closed or broken already
-            self._socket.shutdown(socket.SHUT_RDWR)
-        self._socket.close()
-
-    def __enter__(self) -> WebSocket:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
 
 @dataclass(frozen=True, slots=True)
@@ -234,6 +109,9 @@ class Subscription:
         raise SubscriptionEnded(f"the client has moved from {self._url} to {failover.current.url}")
 
     def _open(self) -> None:
+        # Imported late: most commands never subscribe, and the verification page lacks the library.
+        from solvent.connection.websocket_client import WebSocket
+
         self._socket = WebSocket(self._url, self._timeout)
         try:
             self._require_open()  # another thread may have closed the socket that this one replaces
@@ -262,6 +140,7 @@ class Subscription:
         """
         deadline = None if seconds is None else time.monotonic() + seconds
         while True:
+            self._require_open()
             try:
                 params = _parse(self._receive(deadline)).get("params")
             except (SubscriptionEnded, NodeUnreachable):

@@ -12,15 +12,12 @@ import selectors
 import socket
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from solvent.websocket import WebSocket
-
-RECEIVE_BYTES = 1 << 20
+from solvent.bench.network.polled_websocket import RECEIVE_BYTES, PolledWebSocket
 
 
 class OverHttp:
@@ -56,14 +53,14 @@ class OverWebSocket:
     """One WebSocket connection. Mutable."""
 
     def __init__(self, url: str, body: str) -> None:
-        self._websocket, self._body = WebSocket(url, 30.0), body
-        self.socket = self._websocket._socket
+        self._websocket, self._body = PolledWebSocket(url), body
+        self.socket = self._websocket.socket
 
     def ask(self) -> None:
         self._websocket.send(self._body)
 
     def take(self) -> bytes | None:
-        return self._websocket.receive(30.0).encode()
+        return next(iter(self._websocket.read_messages()), None)
 
     def close(self) -> None:
         self._websocket.close()
@@ -119,14 +116,14 @@ def heads(job: dict[str, Any]) -> dict[str, Any]:
     arrivals: dict[str, list[float]] = {}
     with ExitStack() as stack, selectors.DefaultSelector() as selector:
         for _ in range(job["connections"]):
-            websocket = stack.enter_context(WebSocket(job["url"], 30.0))
+            websocket = stack.enter_context(closing(PolledWebSocket(job["url"])))
             for _ in range(per_connection):
                 websocket.send(subscribe)
-            selector.register(websocket._socket, selectors.EVENT_READ, websocket)
+            selector.register(websocket.socket, selectors.EVENT_READ, websocket)
         begun, cpu_start = time.perf_counter(), time.process_time()
         while time.perf_counter() - begun < job["seconds"]:
             for key, _ in selector.select(0.1):
-                for text in waiting(key.data):
+                for text in map(bytes.decode, key.data.read_messages()):
                     position = text.find('"hash":"0x')
                     if '"method"' in text and position > 0:
                         arrivals.setdefault(text[position + 10 : position + 74], []).append(time.perf_counter())
@@ -139,13 +136,6 @@ def heads(job: dict[str, Any]) -> dict[str, Any]:
         "spread_ms": sorted((max(times) - min(times)) * 1000 for times in whole),
         "processor_seconds": cpu_seconds,
     }
-
-
-def waiting(websocket: WebSocket) -> Iterator[str]:
-    """One message, and those that came with it."""
-    yield websocket.receive(30.0)
-    while websocket._messages:
-        yield websocket._messages.popleft()
 
 
 def feed(job: dict[str, Any]) -> dict[str, Any]:

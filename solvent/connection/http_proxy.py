@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import base64
 import socket
 from contextlib import suppress
 from dataclasses import dataclass
-from http.client import HTTPConnection, HTTPException
 from ipaddress import IPv6Address, ip_address, ip_network
-from urllib.parse import unquote, urlsplit
+from urllib.parse import urlsplit
 from urllib.request import getproxies
 
 from solvent.errors import ProxyFailed
@@ -33,31 +31,17 @@ class HttpProxy:
     def can_tunnel(self) -> bool:
         return self.url.lower().startswith("http://")
 
+    @property
+    def tunnel_url(self) -> str:
+        """The URL as ``websockets`` accepts it: without a path, and with a password, if only an empty one."""
+        address = urlsplit(self.url)
+        has_only_user = address.username is not None and address.password is None
+        return f"http://{address.netloc.replace('@', ':@') if has_only_user else address.netloc}"
+
     def failure(self, node_url: str, reason: object) -> ProxyFailed:
         """Return the error for a node that cannot be reached through this proxy."""
         advice = f"check the proxy and the node's URL, or add {self.node_host} to no_proxy"
         return ProxyFailed(f"cannot reach {node_url} through {self} ({reason}); {advice}")
-
-    def open_tunnel(self, port: int, timeout: float) -> socket.socket:
-        """Return a connection to a port of the node, made with HTTP CONNECT. Raises `OSError`."""
-        try:
-            address = urlsplit(self.url)
-            connection = HTTPConnection(address.hostname or "", address.port or DEFAULT_PORTS["http"], timeout=timeout)
-        except (ValueError, HTTPException):
-            raise OSError("its URL is not valid") from None
-        host = f"[{self.node_host}]" if ":" in self.node_host else self.node_host
-        headers = {"Host": f"{host}:{port}"}
-        if address.username is not None:
-            credentials = f"{unquote(address.username)}:{unquote(address.password or '')}"
-            headers["Proxy-Authorization"] = f"Basic {base64.b64encode(credentials.encode()).decode()}"
-        connection.set_tunnel(self.node_host, port, headers)
-        try:
-            connection.connect()
-        except HTTPException as error:
-            connection.close()
-            raise OSError(f"it does not speak HTTP: {error}") from None
-        tunnel: socket.socket = connection.sock
-        return tunnel
 
 
 def find_http_proxy(scheme: str, host: str, port: int | None) -> HttpProxy | None:

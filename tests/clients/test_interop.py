@@ -13,7 +13,7 @@ import jsonrpcclient
 import pytest
 
 from solvent.client import Client
-from solvent.websocket import WebSocket
+from solvent.connection.websocket_client import WebSocket
 from tests.support.node import running_node
 
 CLIENTS = Path(__file__).resolve().parent

@@ -12,9 +12,9 @@ import httpx
 import pytest
 
 from solvent.client import Client
+from solvent.connection.websocket_client import WebSocket
 from solvent.node.service import Node
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
-from solvent.websocket import WebSocket
 from tests.support.node import running_node
 
 KIB = 1024

@@ -12,16 +12,15 @@ from typing import Any
 
 import httpx
 import pytest
-from wsproto.events import BytesMessage
 
 from solvent.client import Client
+from solvent.connection.websocket_client import WebSocket
 from solvent.errors import NodeUnreachable, SubscriptionEnded
 from solvent.node.service import Node
 from solvent.rpc.methods.registry import TABLE
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import system
-from solvent.websocket import WebSocket
 from tests.support.node import running_node
 
 ODD: list[Any] = [
@@ -162,9 +161,9 @@ def test_no_path_escapes_the_explorer_folder(running: Running, path: str) -> Non
 def test_a_websocket_that_sends_bytes_is_answered_like_text(running: Running) -> None:
     _, client = running
     with WebSocket(client.url, 30.0) as websocket:
-        websocket._write(BytesMessage(data=b'{"jsonrpc":"2.0","id":1,"method":"system_name"}'))
+        websocket._connection.send(b'{"jsonrpc":"2.0","id":1,"method":"system_name"}')
         assert json.loads(websocket.receive(30.0))["result"] == "solvent"
-        websocket._write(BytesMessage(data=b"\xff\xff"))
+        websocket._connection.send(b"\xff\xff")
         assert json.loads(websocket.receive(30.0))["error"]["code"] == -32700
 
 

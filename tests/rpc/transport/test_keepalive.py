@@ -8,14 +8,15 @@ import socket
 import struct
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from wsproto.events import Ping
+from websockets.frames import Opcode
 
+from solvent.bench.network.polled_websocket import PolledWebSocket
 from solvent.node.service import Node
 from solvent.rpc.transport import keepalive
-from solvent.websocket import WebSocket
 from tests.support.node import running_node
 from tests.support.waiting import until
 
@@ -28,27 +29,33 @@ CALL = {"jsonrpc": "2.0", "id": 1, "method": "system_name"}
 
 
 @pytest.fixture
-def connected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Node, WebSocket]]:
+def connected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Node, PolledWebSocket]]:
     monkeypatch.setattr(keepalive, "PING_SECONDS", 0.01)
     monkeypatch.setattr(keepalive, "UNACKNOWLEDGED_SECONDS", 0.1)
-    with running_node(tmp_path) as (node, client), WebSocket(client.url, 30.0) as websocket:
+    with running_node(tmp_path) as (node, client), closing(PolledWebSocket(client.url)) as websocket:
         until(lambda: node.server.gate.sessions == 1)
         yield node, websocket
 
 
-def test_a_client_that_answers_no_ping_stays(connected: tuple[Node, WebSocket]) -> None:
+def read_result(websocket: PolledWebSocket) -> object:
+    while not (messages := websocket.read_messages()):
+        pass
+    return json.loads(messages[0])["result"]
+
+
+def test_a_client_that_answers_no_ping_stays(connected: tuple[Node, PolledWebSocket]) -> None:
     _, websocket = connected
     pings = 0
     while pings < 30:
-        pings += sum(isinstance(event, Ping) for event in websocket._read(30.0))
+        pings += sum(frame.opcode is Opcode.PING for frame in websocket.read_frames())
     websocket.send(json.dumps(CALL))
-    assert json.loads(websocket.receive(30.0))["result"] == "solvent"
+    assert read_result(websocket) == "solvent"
 
 
-def test_a_client_with_a_full_receive_buffer_stays(connected: tuple[Node, WebSocket]) -> None:
+def test_a_client_with_a_full_receive_buffer_stays(connected: tuple[Node, PolledWebSocket]) -> None:
     node, websocket = connected
     (stream,) = node.server.gate.open
-    websocket._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    websocket.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
     stream.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2**20)
     websocket.send(json.dumps({**CALL, "id": "x" * 150_000}))
 
@@ -57,14 +64,14 @@ def test_a_client_with_a_full_receive_buffer_stays(connected: tuple[Node, WebSoc
         return keepalive.TCP_INFO.unpack(info)[-1]
 
     until(lambda: measure_silence() > 300)  # the node's probes of the closed window have slowed down
-    websocket._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2**20)
-    assert json.loads(websocket.receive(30.0))["result"] == "solvent"
+    websocket.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2**20)
+    assert read_result(websocket) == "solvent"
     assert node.server.gate.sessions == 1
 
 
-def test_a_client_that_has_vanished_frees_its_connection(connected: tuple[Node, WebSocket]) -> None:
+def test_a_client_that_has_vanished_frees_its_connection(connected: tuple[Node, PolledWebSocket]) -> None:
     node, websocket = connected
     program = ctypes.create_string_buffer(DROP_EVERY_PACKET)
-    websocket._socket.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program)))
+    websocket.socket.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program)))
     until(lambda: not node.server.gate.open)
     assert node.server.gate.sessions == 0

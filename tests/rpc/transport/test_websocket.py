@@ -6,6 +6,7 @@ import json
 import socket
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -13,7 +14,9 @@ from typing import Any
 import pytest
 import trio
 
+from solvent.bench.network.polled_websocket import PolledWebSocket
 from solvent.client import Client
+from solvent.connection.websocket_client import WebSocket
 from solvent.errors import NodeUnreachable, RpcFailed, SubscriptionEnded
 from solvent.node.service import Node
 from solvent.rpc.transport.connections import GuardedStream
@@ -21,7 +24,6 @@ from solvent.rpc.transport.settings import RpcLimits, RpcSettings
 from solvent.runtime.block import extrinsic_hash
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, system
-from solvent.websocket import WebSocket
 from tests.support.node import running_node
 from tests.support.waiting import until
 
@@ -196,8 +198,8 @@ def test_more_connections_than_allowed_are_closed_and_slots_are_released(running
 
 def test_a_subscriber_that_reads_nothing_holds_up_nobody(running: Running) -> None:
     _, client = running
-    with WebSocket(client.url, 10.0) as idle:
-        idle._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    with closing(PolledWebSocket(client.url)) as idle:
+        idle.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         for method in ("chain_subscribeNewHeads", "explorer_subscribeBlocks"):
             idle.send(json.dumps({"jsonrpc": "2.0", "id": 1, "method": method}))
         block = {"jsonrpc": "2.0", "id": 2, "method": "state_getMetadata"}
@@ -322,8 +324,8 @@ def test_a_body_that_is_refused_early_frees_its_connection(running: Running) -> 
 @pytest.mark.extended
 def test_an_answer_that_nobody_reads_does_not_keep_a_node_from_stopping(tmp_path: Path) -> None:
     with running_node(tmp_path) as (_, client):
-        stuck = WebSocket(client.url, 10.0)
-        stuck._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        stuck = PolledWebSocket(client.url)
+        stuck.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         request = json.dumps([{"jsonrpc": "2.0", "id": 1, "method": "state_getMetadata"}] * 200)
         stuck.send(request)
         stuck.send(request)

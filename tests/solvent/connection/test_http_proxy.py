@@ -7,6 +7,7 @@ import select
 import socket
 import socketserver
 import threading
+import traceback
 from collections.abc import Iterator
 
 import pytest
@@ -17,6 +18,7 @@ from solvent.connection.http_proxy import find_http_proxy
 from solvent.connection.transport import split_urls
 from solvent.errors import ProxyFailed
 from solvent.runtime.crypto import derive_seed
+from solvent.websocket import Subscription
 from tests.support.node import running_node
 
 REMOTE = "http://node.invalid:9944"
@@ -118,6 +120,23 @@ def test_a_failing_proxy_is_named_without_its_password(
             client.call("system_name")
         with pytest.raises(ProxyFailed, match=message):
             client.subscribe("chain_subscribeNewHeads")
+
+
+@pytest.mark.parametrize(
+    ("url", "reason"),
+    [
+        ("secret@127.0.0.1:{}/path", "refused"),
+        ("user:secret/x@127.0.0.1:{}", "not valid"),
+        ("u:secret@:{}", "not valid"),
+    ],
+)
+def test_an_unusual_proxy_url_is_tried_or_refused_without_its_password(
+    monkeypatch: pytest.MonkeyPatch, url: str, reason: str
+) -> None:
+    monkeypatch.setenv("http_proxy", url.format(reserve_port()))
+    with pytest.raises(ProxyFailed, match=reason) as raised:
+        Subscription(REMOTE, "chain_subscribeNewHeads", [], 10.0)
+    assert "secret" not in "".join(traceback.format_exception(raised.value))
 
 
 @pytest.mark.parametrize("scheme", ["socks5", "gopher"])

@@ -1,0 +1,131 @@
+"""A subscription's WebSocket answers pings by itself, and reports each way of ending as a Solvent error."""
+
+from __future__ import annotations
+
+import json
+import logging
+import socket
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import pytest
+from websockets.frames import Close, Frame, Opcode
+from websockets.server import ServerProtocol
+
+from solvent.connection import websocket_client
+from solvent.connection.websocket_client import WebSocket
+from solvent.errors import BadAnswer, NodeUnreachable, RateLimited, SubscriptionEnded, WaitTimedOut
+from solvent.websocket import Subscription
+
+PING = Frame(Opcode.PING, b"there?")
+NEWS = Frame(Opcode.TEXT, json.dumps({"params": {"subscription": "s", "result": "news"}}).encode())
+
+
+class Server:
+    """The node's end of one connection, which does only what a test tells it to. Mutable."""
+
+    def __init__(self, link: socket.socket) -> None:
+        self.link, self._protocol = link, ServerProtocol()
+
+    def read(self) -> object:
+        while not (events := self._protocol.events_received()):
+            data = self.link.recv(65536)
+            assert data
+            self._protocol.receive_data(data)
+        return events[0]
+
+    def accept(self) -> None:
+        self._protocol.send_response(self._protocol.accept(self.read()))
+        self.link.sendall(b"".join(self._protocol.data_to_send()))
+
+    def send(self, *frames: Frame) -> None:
+        self.link.sendall(b"".join(frame.serialize(mask=False) for frame in frames))
+
+
+@contextmanager
+def listening() -> Iterator[tuple[socket.socket, str]]:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(30)
+        yield listener, f"http://127.0.0.1:{listener.getsockname()[1]}"
+
+
+@contextmanager
+def subscribed() -> Iterator[tuple[Server, Subscription]]:
+    with listening() as (listener, url), ThreadPoolExecutor(1) as pool:
+        opening = pool.submit(Subscription, url, "subscribe", [], 30.0)
+        with listener.accept()[0] as link:
+            link.settimeout(30)
+            server = Server(link)
+            server.accept()
+            server.read()
+            server.send(Frame(Opcode.TEXT, b'{"id": 1, "result": "s"}'))
+            with opening.result() as subscription:
+                yield server, subscription
+
+
+def test_pings_are_answered_while_the_program_is_busy() -> None:
+    with subscribed() as (server, subscription):
+        server.send(*[NEWS] * 100, PING)
+        assert server.read() == Frame(Opcode.PONG, PING.data)
+        assert [subscription.next_within(30) for _ in range(100)] == ["news"] * 100
+        with pytest.raises(WaitTimedOut):
+            subscription.next_within(0)
+
+
+def test_a_close_frame_ends_the_subscription_after_the_notifications_before_it() -> None:
+    with subscribed() as (server, subscription):
+        server.send(PING, NEWS, Frame(Opcode.CLOSE, Close(1001, "").serialize()))
+        assert subscription.next_within(30) == "news"
+        with pytest.raises(SubscriptionEnded, match="code 1001"):
+            subscription.next_within(30)
+
+
+def test_a_message_above_the_limit_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(websocket_client, "MAX_MESSAGE_BYTES", 1000)
+    with subscribed() as (server, subscription):
+        server.send(Frame(Opcode.TEXT, b" " * 1001))
+        with pytest.raises(BadAnswer, match="exceeds limit of 1000 bytes"):
+            subscription.next_within(30)
+
+
+def test_an_unread_subscription_stops_reading_and_closes_without_a_trace(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level(logging.DEBUG)
+    caplog.set_level(logging.INFO, "websockets.server")
+    caplog.handler.setLevel(logging.DEBUG)
+    before = set(threading.enumerate())
+    with subscribed() as (server, subscription):
+        server.link.settimeout(0.1)
+        with pytest.raises(TimeoutError):  # noqa: PT012 - the buffers take some
+            for _ in range(10 * websocket_client.MAX_UNREAD):
+                server.send(Frame(Opcode.TEXT, b" " * 32_000))
+        assert subscription._socket._connection.recv_events_thread.daemon
+    assert set(threading.enumerate()) <= before
+    assert [record for record in caplog.records if record.name != "websockets.server"] == []
+    with pytest.raises(SubscriptionEnded, match="closed by this program"):
+        subscription.next_within(30)
+
+
+@pytest.mark.parametrize(
+    ("response", "error", "message"),
+    [
+        (b"HTTP/1.1 429 Too Many\r\nContent-Length: 0\r\n\r\n", RateLimited, "HTTP 429"),
+        (b"HTTP/1.1 302 Found\r\nLocation: /other\r\nContent-Length: 0\r\n\r\n", NodeUnreachable, "HTTP status 302"),
+        (b"SSH-2.0-server\r\n", BadAnswer, "does not speak WebSocket"),
+        (b"", NodeUnreachable, "no node answers"),
+    ],
+)
+def test_a_failed_handshake_is_explained(response: bytes, error: type[Exception], message: str) -> None:
+    with listening() as (listener, url), ThreadPoolExecutor(1) as pool:
+        opening = pool.submit(WebSocket, url, 30.0)
+        with listener.accept()[0] as link:
+            Server(link).read()
+            link.sendall(response)
+        with pytest.raises(error, match=message):
+            opening.result()
+
+
+def test_a_server_that_never_answers_is_unreachable() -> None:
+    with listening() as (_, url), pytest.raises(NodeUnreachable, match="timed out"):
+        WebSocket(url, 0.05)
