@@ -39,7 +39,7 @@ from solvent.ml.certificates.score_programs import has_data, require_program
 from solvent.ml.certificates.verifying import verify_by_replay
 from solvent.ml.generation.confirming import Texts, generate_texts
 from solvent.ml.generation.prompts import Prompt, build_prompt, validate_positions
-from solvent.ml.submitter.compat.submitter import Submitter
+from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.evaluate_call.results import order_rows
 from solvent.ml.submitter.evaluate_call.runs import Payment

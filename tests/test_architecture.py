@@ -152,6 +152,7 @@ ROOMS: dict[str, tuple[str, ...]] = {
     ),
     "ml/submitter": (
         "errors.py",
+        "migrations.py",
         "plan.py",
         "retry.py",
         "matching",
@@ -167,7 +168,7 @@ ROOMS: dict[str, tuple[str, ...]] = {
         "local",
         "run.py",
         "launch",
-        "compat",
+        "account.py",
         "train_call",
         "train.py",
         "evaluate_call",

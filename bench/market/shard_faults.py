@@ -16,10 +16,10 @@ from solvent.bench.market.harness.accounts import account
 from solvent.errors import RpcFailed, WaitTimedOut
 from solvent.ml.adversaries.cheats import Corrupt, FalseStart
 from solvent.ml.adversaries.solvers import SolverStrategy
+from solvent.ml.submitter.events import RoundFinished
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.workloads.released import Round, describe_round
 from solvent.ml.workloads.shards import MERGED, Shards
 from solvent.outcomes import METHOD_NOT_FOUND
 from solvent.runtime.crypto import from_ss58
@@ -90,7 +90,7 @@ class Play:
     """The task that she took."""
     is_out: bool = False
     """Whether she is gone."""
-    rounds: list[Round] = field(default_factory=list)
+    rounds: list[RoundFinished] = field(default_factory=list)
     """Every merged round. A round that was merged again appears again."""
 
     def run(self) -> bytes:
@@ -99,7 +99,7 @@ class Play:
         self._invite(0)
         for event in self.workload.rounds():
             if MERGED not in event.round.tasks:
-                self.rounds.append(describe_round(self.workload.journal, event.number))
+                self.rounds.append(event)
                 self._invite(event.number + 1)
         return self.workload.result().name
 

@@ -57,7 +57,7 @@ IRREGULAR_FLAGS = {
 ARGUMENT_ERRORS = (AlreadyCompiled, IncompatibleStart, NotMeasurable, StartMissing, BudgetExceeded, InvalidRequest)
 """Errors whose messages name Python arguments."""
 SECTIONS = {
-    "Payment": ("--from", "--budget", "--max-fee", "--price-limit", "--yes"),
+    "Payment": ("--from", "--budget", "--price-limit", "--yes"),
     "Sweep": ("--set",),
     "Evaluation": ("--weights", "--dataset"),
     "Training and data": ("--data", "--steps", "--batch-size", "--seed", "--until", "--for"),
@@ -328,11 +328,5 @@ paying_options = combine(
     PAYER,
     option("--data-url", "data_urls", multiple=True, help="URL of data.safetensors, instead of an upload; repeatable."),
     BUDGET,
-    option(
-        "--max-fee",
-        type=AMOUNT,
-        help="Instead of --budget: cap one task's escrow, or the fees of all parts, in SOLV. Transaction fees come on "
-        "top, except for a sweep and with --parallel.",
-    ),
     YES,
 )

@@ -21,10 +21,11 @@ from solvent.cli.task import options as shared
 from solvent.cli.task.options import OUTPUT_FILE, model_command
 from solvent.cli.task.report import task_label
 from solvent.client import Client
-from solvent.ml.submitter.compat.submitter import Submitter
+from solvent.ml.submitter.engine.secure_model import secure_model
 from solvent.ml.submitter.events import Display
+from solvent.ml.submitter.tasks.key_rotation import KeyWatch
 from solvent.ml.submitter.tasks.results import describe_loss_rows, fetch_result, is_audited
-from solvent.ml.submitter.tasks.snapshots import fetch_update_ends, take_snapshot
+from solvent.ml.submitter.tasks.snapshots import fetch_update_ends, follow, take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle, open_compiled
 from solvent.runtime.pallets.tasks import OVER
 
@@ -125,7 +126,8 @@ def _require_over(client: Client, task_id: bytes) -> None:
 def _await_model(client: Client, task_id: bytes, secret_key: bytes, display: Display) -> None:
     """Follow a task until it ends, and demand its model if that is withheld."""
     label = task_label(task_id)
-    with Submitter(secret_key, client) as submitter:
-        update_ends = fetch_update_ends(client, take_snapshot(client, task_id).task.spec)
-        for snapshot in submitter.task(task_id).follow():
-            display.show(label, replace(snapshot, update_ends=update_ends))
+    update_ends = fetch_update_ends(client, take_snapshot(client, task_id).task.spec)
+    key_watch = KeyWatch.of_task(client, task_id, secret_key)
+    secure = secure_model(client, task_id, secret_key)
+    for snapshot in follow(client, task_id, None, key_watch, secure):
+        display.show(label, replace(snapshot, update_ends=update_ends))

@@ -14,7 +14,6 @@ from solvent.cli.output import AMOUNT
 from solvent.cli.suri import read_secret, signer_option
 from solvent.cli.task.options import JSON, OUTPUT_FILE, in_options
 from solvent.cli.task.run_steps import follow_run, require_writable, show_resumed
-from solvent.ml.submitter.launch.cost_cap import Cap
 from solvent.ml.submitter.run import Run
 
 
@@ -38,8 +37,9 @@ def resume(name: str, suri: str | None, budget: int | None, out: Path | None, ur
         out = Path(run.journal.extras.get("out", "model.safetensors"))
     require_writable(out)
     with run.client:
-        with run.editing() as journal:
-            Cap(budget).apply_to(journal)
+        if budget is not None:
+            with run.editing() as journal:
+                journal.limit = budget
         run.retry()
         show_resumed(run, as_json)
         follow_run(run, out, as_json, suri)

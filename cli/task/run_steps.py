@@ -6,12 +6,9 @@ import os
 import shlex
 import shutil
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
-
-import click
 
 from solvent.cli.output import fail, format_amount, say, show_amount
 from solvent.cli.prompts import confirm
@@ -19,7 +16,7 @@ from solvent.cli.task.options import name_options
 from solvent.cli.task.plans import Curves, show_quote, show_readers, show_result
 from solvent.cli.task.report import show_maximum
 from solvent.ml.submitter.events import Display, RoundFinished, RunFinished, TaskProgress, TaskReplaced
-from solvent.ml.submitter.launch.cost_cap import Cap, describe_excess
+from solvent.ml.submitter.launch.cost_cap import choose_limit, describe_excess, fit_quote
 from solvent.ml.submitter.retry import Waiting, log
 from solvent.ml.submitter.run import Run
 from solvent.runtime.errors import SolventError
@@ -30,31 +27,24 @@ def require_writable(out: Path) -> None:
         fail(f"cannot write the model to {out}: its folder does not exist or is not writable")
 
 
-def read_cap(options: Mapping[str, Any]) -> Cap:
-    """Return the cap that --budget or --max-fee sets. Raises `click.UsageError` if both are given."""
-    if options["budget"] is not None and options["max_fee"] is not None:
-        raise click.UsageError("--budget and --max-fee both cap the cost: give only --budget")
-    return Cap(options["budget"], options["max_fee"])
-
-
-def confirm_payment(most: int, limit: int, covers_fees: bool, is_confirmed: bool, fees: int = 0) -> None:
+def confirm_payment(most: int, limit: int, is_confirmed: bool, fees: int = 0) -> None:
     """Exit unless the user agrees to pay up to ``most`` nano-SOLV, for a run that starts with this ``limit``."""
     show_maximum(most, fees)
-    excess = describe_excess(most, limit, covers_fees, "--budget")
+    excess = describe_excess(most, limit)
     if excess:
         say(excess)
     if not is_confirmed and not confirm(f"Spend up to {show_amount(most, 'up')}?", "--yes submits without asking"):
         fail("nothing was submitted")
 
 
-def start_run(run: Run, out: Path, as_json: bool, cap: Cap, is_confirmed: bool) -> Run:
+def start_run(run: Run, out: Path, as_json: bool, budget: int | None, is_confirmed: bool) -> Run:
     """Show what a run costs at most, and start it if the user agrees."""
-    maximum = cap.quote(run)
-    limit, covers_fees = cap.choose_limit(run, maximum)
+    maximum = fit_quote(run, budget)
+    limit = choose_limit(run, budget, maximum)
     if run.quote.rounds and not as_json:
         show_quote(run)
-        confirm_payment(maximum, limit, covers_fees, is_confirmed, run.quote.fees)
-    run.start(limit, covers_fees, out=str(out.absolute()))
+        confirm_payment(maximum, limit, is_confirmed, run.quote.fees)
+    run.start(limit, out=str(out.absolute()))
     return run
 
 

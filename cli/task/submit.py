@@ -15,12 +15,13 @@ from solvent.cli.output import print_json, say
 from solvent.cli.suri import read_secret
 from solvent.cli.task.options import SECTIONS, paying_options, take_request, task_options
 from solvent.cli.task.report import offer_document, show_estimate
-from solvent.cli.task.run_steps import confirm_payment, explaining_resume, format_resume_command, read_cap
+from solvent.cli.task.run_steps import confirm_payment, explaining_resume, format_resume_command
 from solvent.client import Client
 from solvent.development import is_own_chain
 from solvent.keys import account_of
 from solvent.ml.submitter.accounting.task_names import require_public_name
 from solvent.ml.submitter.events import Display
+from solvent.ml.submitter.launch.cost_cap import choose_limit, create_within_budget, fit_quote
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.tasks.private_tasks import explain_allowlist_shortage, resolve_allowlist
 from solvent.ml.submitter.tasks.task_files import tasks_folder
@@ -48,7 +49,7 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
     """
     secret_key = read_secret(suri)
     request = take_request(options, file)
-    cap = read_cap(options)
+    budget = options["budget"]
     public_name = called or ""
     with Client(url) as client:
         if called is not None:
@@ -56,10 +57,10 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
         allowlist = resolve_allowlist(client, request.readers, account_of(secret_key))
         sizes = options["steps"], options["batch_size"]
         create = partial(Run.create, secret_key, client, file, SINGLE, request, public_name, *sizes)
-        run = cap.create_run(client, request, SINGLE, create, public_name)
-        maximum = cap.quote(run, public_name)
+        run = create_within_budget(client, request, SINGLE, budget, create, public_name)
+        maximum = fit_quote(run, budget, public_name)
         offer = run.quote.rounds[0][0].offer
-        limit, covers_fees = cap.choose_limit(run, maximum)
+        limit = choose_limit(run, budget, maximum)
         if not as_json:
             show_estimate(
                 offer,
@@ -69,8 +70,8 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
                 is_brief=True,
                 is_own_chain=is_own_chain(client),
             )
-            confirm_payment(maximum, limit, covers_fees, options["yes"], run.quote.fees)
-        run.start(limit, covers_fees, public=public_name)
+            confirm_payment(maximum, limit, options["yes"], run.quote.fees)
+        run.start(limit, public=public_name)
         with explaining_resume(run, suri):
             (task_id,) = run.submit_round()
             if not as_json:
@@ -87,5 +88,5 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
     else:
         say(f"Follow it: solvent task watch {quote(run.name)}")
         say("With the same --from, that command also demands the model if the solver withholds it.")
-        if cap.budget is not None:
+        if budget is not None:
             say(f"That is paid on top of --budget. To stay within it: {format_resume_command(run, suri)}")

@@ -14,10 +14,12 @@ from solvent.cli.output import fail
 from solvent.cli.suri import read_secret
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import COUNT, SECTIONS, take, take_request
-from solvent.cli.task.run_steps import follow_run, read_cap, require_writable, show_resumed, start_run
+from solvent.cli.task.run_steps import follow_run, require_writable, show_resumed, start_run
 from solvent.client import Client
 from solvent.ml.submitter.launch.continued_parts import create_in_parts
+from solvent.ml.submitter.launch.cost_cap import create_within_budget
 from solvent.ml.submitter.plan import Parts, Rule, Single
+from solvent.ml.submitter.run import Run
 
 
 @click.command(cls=Command, sections=SECTIONS)
@@ -48,36 +50,34 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
     --budget caps it; only one part's fee is in escrow at a time. Without --stop-at or --stop-below, the whole
     schedule is trained. After an interruption, use `solvent task resume`.
     """
-    from solvent.ml.workloads.released import Division, create_shards, resume_shards
+    from solvent.ml.workloads.resuming import resume_shards
+    from solvent.ml.workloads.shards import Shards
 
     require_writable(out)
     secret_key = read_secret(options["suri"])
     request = take_request(options, file)
     rule = take(Rule, options)
-    division = take(Division, options)
     part_steps = options["part"]
-    cap = read_cap(options)
+    budget = options["budget"]
+    sizes = options["steps"], options["batch_size"]
     with Client(url) as client:
-        # For shards, both options cap everything.
-        total_cap = cap.max_fee if cap.budget is None else cap.budget
-        run = resume_shards(secret_key, client, division, rule, request, total_cap)
-        is_parallel = run is not None or bool(division.shards)
-        has_parallel_options = division.rounds or division.merging
+        run = resume_shards(secret_key, client, options, rule, request, budget)
+        is_parallel = run is not None or bool(options["shards"])
+        has_parallel_options = options["rounds"] or options["merging"]
         if (is_parallel and part_steps) or (not is_parallel and has_parallel_options):
             fail("--rounds and --merge need --parallel, and --part cannot be combined with it")
 
         if run is not None:
             show_resumed(run, as_json)
         elif is_parallel:
-            create = partial(create_shards, secret_key, client, file, division, rule, request)
-            run = cap.create_run(client, request, Single(), create)  # one shard's price is a lower bound
-            start_run(run, out, as_json, cap, options["yes"])
+            shards = Shards(options["shards"], options["rounds"], options["merging"], rule)
+            create = partial(Run.create, secret_key, client, file, shards, request, "", *sizes)
+            run = create_within_budget(client, request, Single(), budget, create)  # one shard's price is a lower bound
+            start_run(run, out, as_json, budget, options["yes"])
         else:
             plan = Parts(part_steps, rule)
-            create = partial(
-                create_in_parts, secret_key, client, file, plan, request, division.steps, division.batch_size
-            )
-            run = cap.create_run(client, request, plan, create)
-            start_run(run, out, as_json, cap, options["yes"])
+            create = partial(create_in_parts, secret_key, client, file, plan, request, *sizes)
+            run = create_within_budget(client, request, plan, budget, create)
+            start_run(run, out, as_json, budget, options["yes"])
         run.threads = threads
         follow_run(run, out, as_json, options["suri"])

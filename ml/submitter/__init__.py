@@ -1,9 +1,9 @@
-"""Submitting trainings: `Run` prices, submits, follows and resumes one, and `Submitter` does so for single tasks.
+"""Submitting trainings: `Run` prices, submits, follows and resumes one.
 
 Errors are a `SubmitterError` or a `ClientError`. Warnings go to the loggers ``solvent.capture`` and ``solvent.run``.
 """
 
-from solvent.ml.submitter.compat.submitter import SubmittedTask, Submitter, TrainedPart
+from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.errors import SubmitterError
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.plan import Rule, Score
@@ -21,9 +21,7 @@ __all__ = [
     "Score",
     "Snapshot",
     "Start",
-    "SubmittedTask",
     "Submitter",
     "SubmitterError",
     "Trained",
-    "TrainedPart",
 ]

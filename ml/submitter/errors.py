@@ -38,7 +38,7 @@ class NotMeasurable(SubmitterError):
 
 
 class BudgetExceeded(SubmitterError):
-    """The price may exceed the budget, ``max_fee`` or ``limit``."""
+    """The price may exceed the budget, or the user has declined it."""
 
 
 class TaskTooLarge(SubmitterError):
@@ -59,6 +59,10 @@ class RunBusy(SubmitterError):
 
 class JournalUnreadable(SubmitterError):
     """A run's journal is missing or damaged."""
+
+
+class NewerFormat(JournalUnreadable):
+    """A later release of Solvent wrote a journal, or another record of what was paid. The file is left as it is."""
 
 
 class NoResult(SubmitterError):

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from solvent.interception import get_stand_in
-from solvent.ml.submitter.compat.submitter import Submitter
+from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.train import _connected, never_silent, without_traceback
 from solvent.ml.torch_version import warn_if_torch_is_untested

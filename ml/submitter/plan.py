@@ -1,7 +1,7 @@
 """Plans: pure functions from the rounds that have finished to the tasks of the next one.
 
 A plan does no I/O and keeps no state. `Run` submits its jobs, waits for them, scores their models and calls it again.
-Journals store a plan's module, class name and fields, and the fields of its rounds, so none of these may be renamed.
+Journals store the fields of a plan and of its rounds, so renaming one needs a step in `migrations.JOURNAL`.
 """
 
 from __future__ import annotations

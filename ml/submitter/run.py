@@ -110,7 +110,12 @@ def submit(
     :param account: the secret of the account that pays; on a development chain ``//Submitter`` by default.
     :param node: a node's URL or a `Client`; by default ``SOLVENT_URL``, or the node on this machine.
     :raises BudgetExceeded: before anything is paid, if the plan may cost more than the budget.
-    :raises SolventError: the other errors of `Submitter.submit`.
+    :raises InvalidRequest: if the arguments conflict or are out of range.
+    :raises CaptureFailed: if the task file does not compile.
+    :raises TaskTooLarge: if the programs do not fit in a block.
+    :raises IncompatibleStart: if the task to continue has not settled, or does not match.
+    :raises ChainRefused: if the chain rejects a call.
+    :raises ClientError: such as `InsufficientBalance` or `NodeUnreachable`.
     """
     limit = parse_solv(budget, "budget")
     secret_key, client = connect(account, node)
@@ -304,16 +309,18 @@ class Run:
         adopt_task(self.journal, self.builder, task, spec, state)
         vars(self).pop("quote", None)
 
-    def start(self, limit: int, covers_fees: bool = True, **extras: str) -> None:
-        """Write the journal with a budget of ``limit`` nano-SOLV, which includes fees if ``covers_fees``.
+    def start(self, limit: int, **extras: str) -> None:
+        """Write the journal with a budget of ``limit`` nano-SOLV, which includes transaction fees and holders' pay.
 
         ``extras`` are further texts to store in the journal.
         """
+        for key, text in extras.items():
+            if not isinstance(text, str):
+                raise InvalidRequest(f"`{key}` is {text!r}; Run.start takes only texts besides the budget")
         if not self.journal.entries:
-            fit_price_limits([self], lambda: self.quote.total - (0 if covers_fees else self.quote.fees) <= limit)
+            fit_price_limits([self], lambda: self.quote.total <= limit)
             patiently(self.client, partial(require_node_space, self.client, self._secret_key, self.quote, self.request))
         self.journal.limit = limit
-        self.journal.covers_fees = covers_fees
         self.journal.extras = extras
         self.journal.write(self.folder)
 
@@ -518,7 +525,7 @@ class Run:
         Raises `InvalidRequest` or `RunBusy`.
         """
         with self.editing() as journal:
-            journal.set_budget(parse_solv(budget, "budget"))
+            journal.limit = parse_solv(budget, "budget")
 
     def retry(self) -> None:
         """Mark the current round's failed, expired, cancelled or pruned tasks for resubmission. Raises `RunBusy`.

@@ -16,11 +16,10 @@ from solvent.errors import ClientError, NodeUnreachable
 from solvent.interception import TrainArguments, get_stand_in
 from solvent.ml.capture.host.user_code import find_users_error
 from solvent.ml.progress import breaking_silence
-from solvent.ml.submitter.compat.submitter import Submitter
+from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.engine.cache_limit import holding_weights
 from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, RunBusy
-from solvent.ml.submitter.launch.cost_cap import Cap
-from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
+from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.run import connect
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.runtime.errors import SolventError
@@ -121,7 +120,6 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     validation: Any = None,
     metrics: Mapping[str, Callable[..., Any]] | None = None,
     budget: float | str | None = None,
-    limit: float | str | None = None,
     name: str | None = None,
     account: Submitter | str | None = None,
     request: Request = DEFAULT_REQUEST,
@@ -162,9 +160,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param validation: held-out samples that score the model, in any form that ``data`` may have.
     :param metrics: functions of (outputs, targets) by name, evaluated on the held-out samples at the end.
     :param budget: the most that the whole call may take from the account, in SOLV: tasks, transaction fees and holders'
-        pay. Without ``budget`` or ``limit``, you are asked to confirm the price.
-    :param limit: an older kind of cap, in SOLV. It bounds only the escrow, and transaction fees come on top. For a
-        trainer that evaluates or saves before its end, it is the same as ``budget``.
+        pay. Without it, you are asked to confirm the price, which then is the budget.
     :param name: the task's name, which is public on chain. Sometimes Solvent cannot tell whether an earlier task is the
         same training as this call. If you know that they are the same, pass that task's id (``0x...``) as ``name``.
     :param account: a `Submitter`, or the secret of the paying account or of its proxy; optional on a development
@@ -180,13 +176,13 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         can replay the training. If it continues earlier trainings, their inputs are published too. The folder
         leaves out the inputs of private tasks, and any weights that are in a base model on the Hugging Face Hub.
     :param local: True trains in this process, on all its cores. A device name such as ``"cuda:1"`` trains on that GPU.
-        A local run needs no node, and ignores ``budget``, ``limit``, ``name``, ``account`` and the terms in ``request``
-        that concern workers and prices. The same program, data, first weights and seed give the same bits on every
+        A local run needs no node, and ignores ``budget``, ``name``, ``account`` and the terms in ``request`` that
+        concern workers and prices. The same program, data, first weights and seed give the same bits on every
         supported machine. A killed run resumes (docs/guides/local.md).
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/reference/models.md); ``matmul="int8"`` for cheaper linear layers (docs/guides/int8.md);
         ``features`` and ``mapped`` (docs/guides/private-data.md).
-    :raises BudgetExceeded: if the price exceeds ``budget`` or ``limit``, or you decline it.
+    :raises BudgetExceeded: if the price exceeds ``budget``, or you decline it.
     :raises NoResult: if the task ends without a model, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
@@ -200,7 +196,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     from solvent.ml.submitter.train_call.local.call import LocalCall, calling_locally
     from solvent.ml.submitter.train_call.stages import build_adapter, run_stages
 
-    cap = Cap.parse(budget, limit)
+    limit = None if budget is None else parse_solv(budget, "budget")
     objects = (model, loss, optimizer, data)
     loop, settings = _read_arguments(objects, validation, steps, epochs, variables)
     validate_one_process(optimizer, data)
@@ -220,7 +216,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
             create_call = contexts.enter_context(calling_locally(trained_model, device))
         else:
             secret_key, client = contexts.enter_context(_connected(account))
-            payer = Payer(secret_key, client, request, cap, name)
+            payer = Payer(secret_key, client, request, limit, name)
             create_call = partial(TrainingCall, payer=payer, folder=contexts.enter_context(holding_weights()))
         return run_stages(build_adapter(arguments, metrics, certified, create_call))
 

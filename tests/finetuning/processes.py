@@ -49,7 +49,7 @@ if __name__ == "__main__":
     from solvent.ml.submitter import Request
 
     trainer = build()
-    solvent.train(trainer, limit=50, request=Request(seed=trainer.args.seed, checkpoint_interval=2))
+    solvent.train(trainer, budget=50, request=Request(seed=trainer.args.seed, checkpoint_interval=2))
     trainer.save_model("final")
 """
 """Three epochs of 12 steps, and so of six checkpoints. Release 0.4.0 runs it too."""

@@ -60,4 +60,4 @@ def test_a_cheat_in_a_llama_of_80_layers_loses_without_pausing_the_clock(
 @pytest.mark.skipif(not hasattr(transformers, "Qwen3_5ForCausalLM"), reason="this Transformers has no Qwen3.5")
 def test_only_its_budget_keeps_a_qwen35_of_24_layers_from_training(notebook: Notebook) -> None:
     with pytest.raises(BudgetExceeded):
-        solvent.train(build_qwen35(layers=24, tokens=1024), **notebook.terms | {"limit": 0.000001})
+        solvent.train(build_qwen35(layers=24, tokens=1024), **notebook.terms | {"budget": 0.000001})

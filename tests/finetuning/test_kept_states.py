@@ -331,7 +331,7 @@ def test_large_states_are_announced_before_paying_and_not_piled_up_in_one_task(
     monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
     monkeypatch.setattr("builtins.input", lambda _: "no")
     with pytest.raises(BudgetExceeded, match="nothing was submitted"):
-        solvent.train(build("out", **settings), **notebook.terms | {"limit": None})
+        solvent.train(build("out", **settings), **notebook.terms | {"budget": None})
     output = capsys.readouterr().out
     assert f"on recorded batches{parts} cost at most" in output
     assert [float(size) for size in re.findall(r"([\d.]+) GB", output)] == gigabytes

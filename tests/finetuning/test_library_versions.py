@@ -47,7 +47,7 @@ def test_the_pinned_versions_are_tested() -> None:
 def test_only_refusals_name_both_versions(notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def read_error(kind: type[Exception], trainer: Any) -> str:
         with pytest.raises(kind) as caught:
-            solvent.train(trainer, **notebook.terms | {"limit": 1e-9})
+            solvent.train(trainer, **notebook.terms | {"budget": 1e-9})
         return str(caught.value)
 
     refused = make(tmp_path, optim="adamw_8bit")

@@ -174,17 +174,16 @@ def test_a_short_first_part_is_paid_once_without_its_journal(notebook: Notebook,
 def test_a_budget_for_one_task_still_trains_and_the_printed_one_buys_parts(
     notebook: Notebook, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    terms = notebook.terms | {"limit": None}
     with pytest.raises(BudgetExceeded) as refusal:
-        solvent.train(build_trainer(), budget=0.001, **terms)
+        solvent.train(build_trainer(), **notebook.terms | {"budget": 0.001})
     (of_one_task,) = re.findall(r"may cost ([\d.]+) SOLV", str(refusal.value))
     capsys.readouterr()
-    solvent.train(build_trainer(), budget=of_one_task, **terms)
+    solvent.train(build_trainer(), **notebook.terms | {"budget": of_one_task})
     assert list_steps(notebook) == [16]
 
     (of_parts,) = re.findall(r"in 4 tasks, allow a budget of ([\d.]+) SOLV", capsys.readouterr().out)
     notebook.move_to("another")
-    solvent.train(build_trainer(), budget=of_parts, **terms)
+    solvent.train(build_trainer(), **notebook.terms | {"budget": of_parts})
     assert list_steps(notebook) == [16, *FOUR_PARTS]
 
 

@@ -288,7 +288,7 @@ def test_a_call_leaves_the_model_as_the_library_would(notebook: Notebook) -> Non
     theirs.train()
     ours = build("ours")
     with pytest.raises(BudgetExceeded):
-        solvent.train(ours, **notebook.terms | {"limit": 1e-6})
+        solvent.train(ours, **notebook.terms | {"budget": 1e-6})
     assert describe(ours.model) == describe(theirs.model)
     solvent.train(ours, **notebook.terms)
     assert describe(ours.model) == describe(theirs.model)

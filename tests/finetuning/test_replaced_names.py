@@ -79,7 +79,7 @@ def test_an_untested_release_gets_one_warning_before_paying(
     monkeypatch.setattr(sys.modules["transformers"], "__version__", "5.99.0.dev0")
     for _ in range(2):
         with pytest.raises(BudgetExceeded):
-            solvent.train(trainer, **notebook.terms | {"limit": 1e-9})
+            solvent.train(trainer, **notebook.terms | {"budget": 1e-9})
     assert caplog.text.count("not tested with transformers 5.99.0.dev0") == 1
 
     (tmp_path / "task.py").write_text(TASK_FILE)

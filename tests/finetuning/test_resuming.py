@@ -68,7 +68,7 @@ def test_a_local_checkpoint_resumes_as_it_does_locally_and_so_does_the_interrupt
 
     trainer = build(Reporter(interrupts=5))
     with pytest.raises(BudgetExceeded):
-        solvent.train(trainer, resume_from_checkpoint=True, **notebook.terms | {"limit": 1e-9})
+        solvent.train(trainer, resume_from_checkpoint=True, **notebook.terms | {"budget": 1e-9})
     torch.testing.assert_close(trainer.model.state_dict(), Net().state_dict(), rtol=0, atol=0)
     with pytest.raises(KeyboardInterrupt):
         solvent.train(trainer, resume_from_checkpoint=True, **notebook.terms)
@@ -100,7 +100,7 @@ def test_the_checkpoint_of_an_interrupted_call_continues_its_run_unless_the_scri
     checkpoint = tmp_path / "ours" / "checkpoint-2"
     changed = make(tmp_path / "changed", max_grad_norm=0.1, **options)
     with pytest.raises(BudgetExceeded, match="in 2 parts"):
-        solvent.train(changed, resume_from_checkpoint=checkpoint, **notebook.terms | {"limit": 1e-9})
+        solvent.train(changed, resume_from_checkpoint=checkpoint, **notebook.terms | {"budget": 1e-9})
 
     solvent.train(trainer, resume_from_checkpoint=checkpoint, name="net", **notebook.terms)
     assert_alike(trainer, plain)

@@ -105,7 +105,7 @@ def test_parts_do_not_wait_but_the_end_of_training_does_within_the_printed_maxim
     for name, budget, bases in (("exact", float(maximum) + 1e-4, 0), ("less", float(maximum) - 0.05, 2)):
         notebook.move_to(name)
         earlier = notebook.tasks
-        solvent.train(make(tmp_path / name, **BEST), **notebook.terms | {"limit": None, "budget": budget})
+        solvent.train(make(tmp_path / name, **BEST), **notebook.terms | {"budget": budget})
         assert sum(bool(spec.base) for task, spec in notebook.tasks.items() if task not in earlier) == bases
 
 

@@ -168,7 +168,7 @@ def test_a_call_of_train_finds_the_task_that_a_release_submitted_in_float32(
         model, loss, optimizer = (names := run_source())["build"]()
         with Submitter(SUBMITTER, client_of(market)) as me:
             given = model.float() if is_release else model  # which is what a release did to it
-            return solvent.train(given, loss, optimizer, names["DATA"](), steps=6, batch_size=8, limit=50, account=me)
+            return solvent.train(given, loss, optimizer, names["DATA"](), steps=6, batch_size=8, budget=50, account=me)
 
     def stop(run: solvent.Run, *_: object) -> None:
         raise KeyboardInterrupt(run.submit_round())

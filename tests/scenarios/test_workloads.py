@@ -172,10 +172,11 @@ def test_a_cheat_in_a_shard_is_merged_out_again(tmp_path: Path, whole: Bundle, m
 def test_a_round_ends_without_the_shard_of_a_solver_that_vanished(tmp_path: Path, whole: Bundle) -> None:
     play = play_fault("a solver vanishes", whole, tmp_path)
     first, second = play.rounds
-    late = next(shard for shard, name in first.tasks.items() if name == play.faulty_task)
-    assert late not in first.arrived
-    assert len(first.arrived) == 3
-    assert late in second.tasks, "its samples are somebody else's in the next round"
+    journal = play.workload.journal
+    late = next(key for key, entry in journal.get_round(first.number).items() if entry.task == play.faulty_task)
+    assert late not in first.round.tasks
+    assert len(first.round.tasks) == 3
+    assert late in journal.get_round(second.number), "its samples are somebody else's in the next round"
     assert tasks.require_task(play.market.state, play.faulty_task).solver == account(f"//{MALLORY}")
 
 

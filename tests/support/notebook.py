@@ -50,7 +50,7 @@ class Notebook:
         connection = self.site.market.connection(SUBMITTER)
         self.client = cast(Client, _WithProofs(connection, self._turn, self.site.client))
         self.me = Submitter(SUBMITTER, self.client)
-        self.terms: dict[str, Any] = {"account": self.me, "limit": 50, "request": Request(price_limit=10)}
+        self.terms: dict[str, Any] = {"account": self.me, "budget": 50, "request": Request(price_limit=10)}
         """The keywords of `solvent.train` for this market."""
 
     def _turn(self) -> None:

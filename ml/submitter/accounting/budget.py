@@ -73,11 +73,8 @@ class Budget:
         :param refund: a part of an escrow that is counted, but certain to come back.
         """
         journal = self._journal
-        committed = sum(entry.max_cost for entry in journal.entries if not entry.is_adopted)
-        cost = escrow - refund
-        if journal.covers_fees:
-            committed += journal.fees
-            cost += fees
+        committed = journal.fees + sum(entry.max_cost for entry in journal.entries if not entry.is_adopted)
+        cost = escrow + fees - refund
         remaining = max(journal.limit - committed, 0)
         if cost > remaining:
             raise BudgetExceeded(

@@ -1,15 +1,14 @@
 """A run's write-ahead journal: one JSON file, which is replaced atomically before each call that can cost anything.
 
-The fields of `Entry` and `Journal` are the file's keys. The journals of every release must open, so never rename one.
+The fields of `Entry` and `Journal` are the file's keys. To change them, add a step to `migrations.JOURNAL`.
 """
 
 from __future__ import annotations
 
-import json
 import pkgutil
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field, fields
 from enum import Enum, auto
 from pathlib import Path
@@ -17,10 +16,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from solvent.machine.atomic_files import write_atomically
 from solvent.machine.directories import data_path
 from solvent.machine.file_locks import lock_file
-from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, RunBusy
+from solvent.ml.submitter import migrations
+from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, NewerFormat, RunBusy
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.plan import Plan, Round
 from solvent.ml.submitter.request import DefaultPricedRequest, Request
@@ -31,8 +30,6 @@ from solvent.runtime.pallets.tasks import TaskSpec
 JOURNAL_FILE = "run.json"
 BEFORE_THE_RUN = -1
 """The `Entry.round` of a task that belongs to no round, and is listed only for its cost."""
-UNDATED = -1
-"""The `Entry.sent_at` in the journals of releases up to 0.4.0, which did not record whether or when a task was sent."""
 
 CHOSEN_TASK = "chosen"
 """The key in `Journal.extras` of the id of the task whose weights a trainer went back to at its end, in hex."""
@@ -75,12 +72,14 @@ class Entry:
     """Whether the run has given it up. Its cost still counts."""
     is_adopted: bool = False
     """Whether it was paid for before this run, and so outside its budget."""
-    sent_at: int | None = UNDATED
-    """The chain's clock when its paying call was last sent, or it was adopted. None if no call can have paid."""
+    may_be_paid: bool = True
+    """False while no call can have paid for it."""
+    sent_at: int | None = None
+    """The chain's clock when its paying call was last sent, or it was adopted, if that is known."""
     paying_call: PayingCall | None = None
     """That call, if this run sent it."""
     is_archived: bool = False
-    """Whether it has ended, and any evidence that the chain had of it is saved. Releases up to 0.6.0 saved none."""
+    """Whether it has ended, and any evidence that the chain had of it is saved."""
 
     @property
     def state(self) -> EntryState:
@@ -115,8 +114,8 @@ class PendingCall(NamedTuple):
 class StoredPlan(NamedTuple):
     """A plan as the journal stores it."""
 
-    class_path: str
-    """Its class, as ``module:name``."""
+    name: str
+    """A key of `BUILT_IN_PLANS`, or the class of a user's own plan as ``module:class``."""
     values: dict[str, Any]
     """Its fields."""
 
@@ -139,9 +138,7 @@ class Journal:
     steps: tuple[int, int] | None = None
     """The part of the schedule to train, if the run began by adopting a task."""
     limit: int = 0
-    """The budget."""
-    covers_fees: bool = True
-    """Whether `fees` count against the budget."""
+    """The budget, which caps all that the run takes from the account."""
     fees: int = 0
     """Transaction fees and holders' pay so far, with each of the `pending` calls at its maximum."""
     pending: list[PendingCall] = field(default_factory=list)
@@ -160,22 +157,17 @@ class Journal:
         """Read the journal in a run's folder. Raises `JournalUnreadable`."""
         path = folder / JOURNAL_FILE
         try:
-            return msgspec.convert(json.loads(path.read_bytes()), cls)
+            return msgspec.convert(migrations.JOURNAL.read(path), cls)
         except (OSError, ValueError) as error:
             raise JournalUnreadable(f"{path} cannot be read ({error}): restore it") from None
 
     def write(self, folder: Path) -> None:
         """Replace the journal in a run's folder. A crash leaves either the old file or the new one."""
-        write_atomically(folder / JOURNAL_FILE, json.dumps(msgspec.to_builtins(self)).encode())
+        migrations.JOURNAL.write(folder / JOURNAL_FILE, msgspec.to_builtins(self))
 
     def has_name(self, name: str) -> bool:
         """Return whether the run answers to a name."""
         return name in (self.name, self.former_name or self.name)
-
-    def set_budget(self, budget: int) -> None:
-        """Cap all that the run takes from the account, including fees and what it has paid."""
-        self.limit = budget
-        self.covers_fees = True
 
     def get_round(self, number: int) -> dict[str, Entry]:
         """Return the tasks of a round that were not dropped, by key."""
@@ -226,19 +218,31 @@ class Journal:
 
 # --- Plans and requests as JSON
 
+BUILT_IN_PLANS = {
+    "single": "solvent.ml.submitter.plan:Single",
+    "parts": "solvent.ml.submitter.plan:Parts",
+    "stops": "solvent.ml.submitter.plan:Stops",
+    "checkpoint-stops": "solvent.ml.submitter.plan:CheckpointStops",
+    "interim-stops": "solvent.ml.submitter.engine.interim_parts:InterimStops",
+    "shards": "solvent.ml.workloads.shards:Shards",
+    "sweep": "solvent.ml.workloads.sweep:Sweep",
+}
+"""The names that journals store, and where each class is today. So a plan's class may move or be renamed."""
 DEFAULT_PRICED = "is_default_priced"
 """The key that marks a stored `DefaultPricedRequest`."""
 
 
 def describe_plan(plan: Plan) -> StoredPlan:
     """Return a plan as the journal stores it."""
-    plan_class = type(plan)
-    return StoredPlan(f"{plan_class.__module__}:{plan_class.__qualname__}", msgspec.to_builtins(plan))
+    class_path = f"{type(plan).__module__}:{type(plan).__qualname__}"
+    name = next((name for name, path in BUILT_IN_PLANS.items() if path == class_path), class_path)
+    return StoredPlan(name, msgspec.to_builtins(plan))
 
 
 def read_plan(journal: Journal) -> Plan:
     """Return a journal's plan. Raises `InvalidRequest` if its class cannot be imported."""
-    class_path, values = journal.plan
+    name, values = journal.plan
+    class_path = BUILT_IN_PLANS.get(name, name)
     try:
         plan: Plan = msgspec.convert(values, pkgutil.resolve_name(class_path))
     except (ImportError, AttributeError) as error:
@@ -259,7 +263,7 @@ def describe_request(request: Request) -> dict[str, Any]:
 
 
 def read_request(journal: Journal) -> Request:
-    """Return a journal's request. A field that its release did not have gets the default; an unknown one is ignored."""
+    """Return a journal's request. A field that is not stored gets its default."""
     stored = journal.request
     values = {option.name: stored[option.name] for option in fields(Request) if option.name in stored}
     values["start"] = _read_start(stored["start"])
@@ -280,11 +284,15 @@ def _read_start(stored: dict[str, Any]) -> Start:
 
 
 def list_runs() -> dict[Path, Journal]:
-    """Return the runs on this machine by folder, the latest first."""
+    """Return the runs on this machine by folder, the latest first. Raises `NewerFormat`."""
     journals = {}
     for path in data_path("runs").glob(f"*/{JOURNAL_FILE}"):
-        with suppress(JournalUnreadable):  # it must not hide the others; opening it says what is wrong
+        try:
             journals[path.parent] = Journal.read(path.parent)
+        except NewerFormat:
+            raise
+        except JournalUnreadable:  # it must not hide the others; opening it says what is wrong
+            continue
     folders = sorted(journals, key=lambda folder: journals[folder].created, reverse=True)
     return {folder: journals[folder] for folder in folders}
 

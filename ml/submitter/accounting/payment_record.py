@@ -12,7 +12,7 @@ from typing import Any
 
 from solvent.client import Client, Outcome
 from solvent.ml.submitter.accounting.budget import Budget, read_nonce
-from solvent.ml.submitter.accounting.journal import UNDATED, Entry, EntryState, Journal, PayingCall
+from solvent.ml.submitter.accounting.journal import Entry, EntryState, Journal, PayingCall
 from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
@@ -43,6 +43,7 @@ class TaskSender:
         signer = public_key(seed)
         call = PayingCall(signer, read_nonce(self.client, signer))
         if not isinstance(args, system.Remark | tasks.Cancel) and not _is_on_chain(self.client, self.entry):
+            self.entry.may_be_paid = True
             self.entry.paying_call = call
             self.entry.sent_at = self.client.read(system.CLOCK)
         return self.budget.submit(seed, pallet, args, anchor=anchor)
@@ -57,13 +58,13 @@ class TaskSender:
 
 def may_be_pruned(client: Client, journal: Journal, entry: Entry) -> bool:
     """Return whether the chain lacks a task of a run, but may have had it."""
-    is_unsent = entry.state is EntryState.SENDING and entry.sent_at is None
+    is_unsent = entry.state is EntryState.SENDING and not entry.may_be_paid
     if is_unsent or _is_on_chain(client, entry):
         return False
     if entry.paying_call is not None and not _is_nonce_used(client, entry.paying_call):
         return False
     sent_at = entry.sent_at
-    if sent_at is None or sent_at == UNDATED:
+    if sent_at is None:
         note = read_note(entry.task)  # it was written just before the task was uploaded
         sent_at = _estimate_clock(client, note.written if note else journal.created)
     clock: int = client.read(system.CLOCK)
@@ -77,6 +78,7 @@ def clear_failed_payment(client: Client, entry: Entry) -> None:
     """
     call = entry.paying_call
     if call is not None and _is_nonce_used(client, call) and not _is_on_chain(client, entry):
+        entry.may_be_paid = False
         entry.paying_call = None
         entry.sent_at = None
 

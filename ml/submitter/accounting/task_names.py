@@ -14,9 +14,9 @@ from typing import BinaryIO, NamedTuple, TypeVar
 
 from solvent.client import Client
 from solvent.errors import ClientError, UnknownTask
-from solvent.machine.atomic_files import write_atomically
 from solvent.machine.directories import data_path
 from solvent.machine.file_locks import lock_file
+from solvent.ml.submitter import migrations
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.task_files import tasks_folder
@@ -32,7 +32,7 @@ DEFAULT_NAME = "task"
 
 @dataclass(frozen=True)
 class Note:
-    """The local record of a task that was submitted from this machine. Its fields are the keys of a stored file."""
+    """The local record of a task that was submitted from this machine. To change it, see `migrations.NOTE`."""
 
     name: str
     chain: str
@@ -49,18 +49,22 @@ class Note:
 
 def write_note(task_id: bytes, note: Note) -> None:
     """Store a note with the task's bundle."""
-    write_atomically(tasks_folder() / task_id.hex() / NOTE_FILE, json.dumps(asdict(note)).encode())
+    migrations.NOTE.write(tasks_folder() / task_id.hex() / NOTE_FILE, asdict(note))
 
 
 def read_note(task_id: bytes) -> Note | None:
     """Return a task's local note, if it has one."""
-    return read_record(tasks_folder() / task_id.hex() / NOTE_FILE, Note)
+    return read_record(tasks_folder() / task_id.hex() / NOTE_FILE, Note, migrations.NOTE)
 
 
-def read_record(path: Path, kind: type[Stored]) -> Stored | None:
-    """Read a dataclass from a JSON file, ignoring unknown fields; None if the file is missing or damaged."""
+def read_record(path: Path, kind: type[Stored], numbered: migrations.Format | None = None) -> Stored | None:
+    """Read a dataclass from a JSON file, ignoring unknown fields; None if the file is missing or damaged.
+
+    :param numbered: the record's format, if it has a number.
+    :raises NewerFormat: if a later release wrote it.
+    """
     try:
-        stored = json.loads(path.read_text(encoding="utf-8"))
+        stored = numbered.read(path) if numbered else json.loads(path.read_bytes())
         return kind(**{name: stored[name] for name in signature(kind).parameters if name in stored})
     except (OSError, ValueError, TypeError):
         return None
@@ -70,7 +74,7 @@ def read_notes() -> Iterator[tuple[bytes, Note]]:
     """Yield all notes with their task ids, the latest first."""
     notes = []
     for path in tasks_folder().glob(f"*/{NOTE_FILE}"):
-        note = read_record(path, Note)
+        note = read_record(path, Note, migrations.NOTE)
         if note is not None and TASK_ID.fullmatch(path.parent.name):
             notes.append((bytes.fromhex(path.parent.name), note))
     yield from sorted(notes, key=lambda id_and_note: id_and_note[1].written, reverse=True)

@@ -16,7 +16,7 @@ from solvent.errors import ClientError
 from solvent.machine.directories import data_path
 from solvent.machine.sizes import InvalidSize, parse_size
 from solvent.ml import training
-from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, locked
+from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, describe_plan, locked
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, NoResult, RunBusy
 from solvent.ml.submitter.plan import Single
 from solvent.runtime.errors import SolventError
@@ -144,6 +144,6 @@ def _may_upload(run_folder: Path) -> bool:
         return True
     if journal.is_finished:
         return False
-    has_one_task = journal.plan.class_path.endswith(f":{Single.__name__}")
+    has_one_task = journal.plan == describe_plan(Single())
     is_submitted = any(entry.state is EntryState.SUBMITTED for entry in journal.get_round(0).values())
     return not (has_one_task and is_submitted)

@@ -151,9 +151,7 @@ def _prepare_new_task(context: RunContext, job: Job) -> _PreparedTask:
     journal = context.journal
     builder = context.builder
 
-    fees = 0
-    if journal.covers_fees:
-        _, fees = builder.price(job, journal.rounds)
+    _, fees = builder.price(job, journal.rounds)
     bundle, submission, training_seed = builder.prepare(job, journal.rounds, journal.seed)
     offer = submission.offer
     allowlist = resolve_allowlist(client, builder.request.readers, journal.account)
@@ -209,7 +207,7 @@ def _add_entry(context: RunContext, job: Job, task: _PreparedTask) -> Entry:
         name=journal.name + context.builder.name(job, journal.current_round),
         task=tasks.compute_task_id(task.spec),
         escrow=task.submission.offer.estimate.escrow,
-        sent_at=None,
+        may_be_paid=False,
     )
     entry.mark_sending(task.spec)
     journal.entries.append(entry)

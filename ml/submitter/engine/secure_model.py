@@ -3,24 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from functools import partial
 from importlib.util import find_spec
-from typing import TYPE_CHECKING
 
 from solvent.client import Client
 from solvent.keys import account_of
 from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.ml.submitter.retry import Waiting
-from solvent.ml.submitter.tasks.results import fetch_end
 from solvent.runtime.pallets import tasks
 
-if TYPE_CHECKING:
-    from solvent.ml.training.tensors import Tensors
 
-
-def secure_model(
-    client: Client, task_id: bytes, secret_key: bytes = b"", have: Tensors | None = None
-) -> Callable[[bytes], Iterable[Waiting]]:
+def secure_model(client: Client, task_id: bytes, secret_key: bytes = b"") -> Callable[[bytes], Iterable[Waiting]]:
     """Return a ``secure`` for `follow` that downloads a model before settlement, or demands it with ``secret_key``.
 
     It does nothing for a task of another account and another machine, or without NumPy.
@@ -34,4 +26,4 @@ def secure_model(
     from solvent.ml.submitter.outputs.delivery import Delivery  # it needs NumPy
 
     demanding_key = secret_key if is_own_task else b""
-    return Delivery(client, demanding_key, fetch=partial(fetch_end, client, have=have)).secure
+    return Delivery(client, demanding_key).secure

@@ -129,16 +129,16 @@ def start_within_budget(payment: Payment, runs: Sequence[Run]) -> None:
     total = to_pay + sum(map(count_spent, runs))
     budget = total if payment.budget is None else payment.budget
     _require_within(budget, total, to_pay)
-    _show_price(list(unpaid), to_pay, describe_excess(total, budget, True, "`budget`"))
+    _show_price(list(unpaid), to_pay, describe_excess(total, budget))
     payment.confirm(to_pay)
 
     for run, amount in unpaid.items():
         limit = count_spent(run) + amount + (budget - total) * amount // to_pay
         if (run.folder / JOURNAL_FILE).exists():
             with run.editing() as journal:
-                journal.set_budget(limit)
+                journal.limit = limit
         else:
-            run.start(limit, True, **run.journal.extras)
+            run.start(limit, **run.journal.extras)
 
 
 def require_affordable(

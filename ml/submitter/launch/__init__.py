@@ -1,1 +1,1 @@
-"""Creating and starting a `Run` within the user's cap on its cost."""
+"""Creating and starting a `Run` within the user's budget."""

@@ -24,7 +24,7 @@ def identify_within_budget(
     """Return ``identify(objects)``, which compiles and compares the training.
 
     :param stops: the updates after which a task must end, if there are several tasks.
-    :raises BudgetExceeded: without a comparison, if the training is not paid for and costs more than the cap.
+    :raises BudgetExceeded: without a comparison, if the training is not paid for and costs more than the budget.
     """
     estimate = _Estimate(payer, stops)
     requested = identify(replace(objects, may_compare=estimate.is_within_cap))
@@ -37,25 +37,18 @@ def identify_within_budget(
 
 @dataclass
 class _Estimate:
-    """Compares the price of a training's programs with the payer's cap. Mutable."""
+    """Compares the price of a training's programs with the payer's budget. Mutable."""
 
     payer: Payer
     stops: Sequence[int]
     has_exceeded_cap: bool = False
 
     def is_within_cap(self, record: BundleRecord) -> bool:
-        cap = self.payer.cap
-        if not cap.is_set:
+        budget = self.payer.budget
+        if budget is None:
             return True
-        plan = self._plan(record)
-        quote = estimate_quote(self.payer.client, self.payer.request, plan, record)
-        if quote is None:
-            return True
-        if cap.budget is not None:
-            is_within = quote.total <= cap.budget
-        else:  # see `limit_of`
-            needed = quote.tasks + quote.deposits if isinstance(plan, Single) else quote.total
-            is_within = needed <= (cap.max_fee or 0)
+        quote = estimate_quote(self.payer.client, self.payer.request, self._plan(record), record)
+        is_within = quote is None or quote.total <= budget
         self.has_exceeded_cap |= not is_within
         return is_within
 

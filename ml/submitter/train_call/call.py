@@ -29,7 +29,6 @@ from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.events import TaskProgress, TaskReplaced
 from solvent.ml.submitter.inputs.continued_format import list_outdated_files
 from solvent.ml.submitter.inputs.start_state import FRESH, Start, choose_start
-from solvent.ml.submitter.launch.cost_cap import Cap
 from solvent.ml.submitter.plan import CheckpointStops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import Waiting, patiently
@@ -76,12 +75,12 @@ SEED_HOLDS = (
 
 @dataclass(frozen=True)
 class Payer:
-    """Who pays for a call and on which terms: the account's ``secret_key``, and the ``cap`` on the call's cost."""
+    """Who pays for a call and on which terms: the account's ``secret_key``, and the ``budget`` in nano-SOLV."""
 
     secret_key: bytes
     client: Client
     request: Request
-    cap: Cap
+    budget: int | None
     name: str | None
 
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from typing import Literal
 
-from solvent.amounts import format_amount, show_amount
+from solvent.amounts import show_amount
 from solvent.development import is_own_chain
 from solvent.ml.progress import interrupting
 from solvent.ml.submitter.engine.dev_admission import require_possible
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.launch.cost_cap import Cap, describe_excess, explain_fees
-from solvent.ml.submitter.launch.max_fee import limit_of
+from solvent.ml.submitter.launch.cost_cap import choose_limit, describe_excess, explain_fees, fit_quote
 from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.run import Run
@@ -23,16 +22,15 @@ FULL_ASSURANCE = 'request=Request(assurance="full")'
 
 
 def confirm_price(
-    run: Run, cap: Cap, public_name: str, allowlist: Allowlist | None, disk_note: str = ""
-) -> tuple[int, bool]:
-    """Show the price, and ask for confirmation if there is no cap.
+    run: Run, budget: int | None, public_name: str, allowlist: Allowlist | None, disk_note: str = ""
+) -> int:
+    """Show the price, and ask for confirmation if there is no budget. Return the limit for `Run.start`.
 
-    :returns: The limit for `Run.start`, and whether it covers fees.
-    :raises BudgetExceeded: if the price is above the cap, or the user declines it.
-    :raises InvalidRequest: if there is no cap, and nobody can be asked; or a development chain cannot take the run.
+    :raises BudgetExceeded: if the price is above the budget, or the user declines it.
+    :raises InvalidRequest: if there is no budget, and nobody can be asked; or a development chain cannot take the run.
     """
-    maximum = cap.quote(run, public_name)
-    limit, covers_fees = choose_limit(run, cap, maximum)
+    maximum = fit_quote(run, budget, public_name)
+    limit = choose_limit(run, budget, maximum)
     require_possible(run.client, run.quote, run.journal.account)
 
     offer = run.quote.rounds[0][0].offer
@@ -43,7 +41,7 @@ def confirm_price(
     notes = (
         price,
         explain_fees(run.quote.fees, maximum),
-        describe_excess(maximum, limit, covers_fees, "`budget`"),
+        describe_excess(maximum, limit),
         describe_readers(allowlist, keeps_samples_local(offer.bundle)),
         *summarize_guarantees(run.quote.guarantees, FULL_ASSURANCE, is_own_chain(run.client)),
         offer.needs.base_model,
@@ -55,21 +53,9 @@ def confirm_price(
     for note in notes:
         if note:
             print_line(note)
-    if not cap.is_set:
+    if budget is None:
         ask_user(maximum)
-    return limit, covers_fees
-
-
-def choose_limit(run: Run, cap: Cap, maximum: int) -> tuple[int, bool]:
-    """Return the result of `Cap.choose_limit`. Its `BudgetExceeded` names the arguments of `solvent.train`."""
-    if cap.max_fee is not None:
-        needed, _ = limit_of(run, None)
-        if needed > cap.max_fee:
-            raise BudgetExceeded(
-                f"{_describe_work(run)} may cost {show_amount(needed, 'up')}, more than `limit` "
-                f"{format_amount(cap.max_fee)}"
-            )
-    return cap.choose_limit(run, maximum)
+    return limit
 
 
 def describe_cost(run: Run) -> str:

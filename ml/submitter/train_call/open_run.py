@@ -21,7 +21,7 @@ from solvent.ml.submitter.accounting.budget import has_calls_in_mempool
 from solvent.ml.submitter.accounting.journal import EntryState, Journal, find_run, read_plan
 from solvent.ml.submitter.accounting.task_names import is_public
 from solvent.ml.submitter.engine.adoption import adopt_task
-from solvent.ml.submitter.launch.cost_cap import Cap
+from solvent.ml.submitter.launch.cost_cap import choose_limit, fit_quote
 from solvent.ml.submitter.plan import CheckpointStops, Single, Stops
 from solvent.ml.submitter.retry import wait_until
 from solvent.ml.submitter.run import Run
@@ -30,7 +30,7 @@ from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import as_compiled
 from solvent.ml.submitter.train_call.call import Payer, TrainingCall
 from solvent.ml.submitter.train_call.certified_folder import require_certifiable
-from solvent.ml.submitter.train_call.confirmation import choose_limit, confirm_price
+from solvent.ml.submitter.train_call.confirmation import confirm_price
 from solvent.ml.submitter.train_call.disk_space import describe_disk
 from solvent.ml.submitter.train_call.reuse.decision import EarlierTask
 from solvent.ml.submitter.train_call.reuse.earlier_releases.interrupted_calls import keep_first_format
@@ -49,7 +49,7 @@ WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scal
 def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) -> Run:
     """Return an earlier call's run, or start one if the price is accepted. A new run's journal keeps the ``extras``.
 
-    :raises BudgetExceeded: if the price is above the call's cap, or the user declines it.
+    :raises BudgetExceeded: if the price is above the call's budget, or the user declines it.
     :raises InvalidRequest: if it is unclear whether an earlier task is this training, or a private model would leak.
     """
     payer = call.payer
@@ -94,18 +94,16 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
 def require_within_cap(payer: Payer, requested: RequestedTraining) -> None:
     """Raise the `BudgetExceeded` that `open_run` would, for a training that is not paid for. Nothing is stored."""
     run = _create_run(payer, requested, sent=None)
-    choose_limit(run, payer.cap, payer.cap.quote(run, _choose_public_name(run, requested)))
+    choose_limit(run, payer.budget, fit_quote(run, payer.budget, _choose_public_name(run, requested)))
 
 
-def reopen(run: Run, cap: Cap) -> Run:
-    """Prepare an earlier call's run to continue within this call's cap. Lost parts are submitted again."""
-    has_parts = isinstance(run.plan, Stops)
-    if has_parts:
+def reopen(run: Run, budget: int | None) -> Run:
+    """Prepare an earlier call's run to continue within this call's budget. Lost parts are submitted again."""
+    if isinstance(run.plan, Stops):
         run.retry()
-    # For a single task, `limit` bounds only the escrow, which is paid by now.
-    if has_parts or cap.budget is not None:
+    if budget is not None:
         with run.editing() as journal:
-            cap.apply_to(journal)
+            journal.limit = budget
     return run
 
 
@@ -126,13 +124,13 @@ def _open_paid_run(
     reuse_task(requested, earlier, status)
     folder = find_run(earlier.task_id)
     if folder and has_stops_of(read_plan(Journal.read(folder)), plan):
-        return reopen(Run.open(folder, payer.secret_key, payer.client), payer.cap)
+        return reopen(Run.open(folder, payer.secret_key, payer.client), payer.budget)
 
     # A release without runs submitted the task, or its journal was deleted.
     run = _create_run(payer, requested, sent=earlier)
     run.adopt(earlier.task_id, take_snapshot(payer.client, earlier.task_id).task.spec)
     if isinstance(run.plan, Single | CheckpointStops):  # its only task is paid
-        run.start(payer.cap.budget or 0, covers_fees=payer.cap.budget is not None, **extras)
+        run.start(payer.budget or 0, **extras)
     else:
         start = _confirm(run, payer, requested, extras)
         start()
@@ -168,7 +166,7 @@ def _create_run(payer: Payer, requested: RequestedTraining, sent: EarlierTask | 
         run.journal.seed = task_seed
     if identity.fingerprint.is_loop:
         sent_spec = decode_spec(sent.note) if sent else None
-        divide_loop(run, requested, sent_spec, payer.cap)
+        divide_loop(run, requested, sent_spec, payer.budget)
     # `Run.create` adds a number to a name that is taken, but a later call looks for this very name.
     if requested.earlier_task is not None:
         run.journal.name = requested.earlier_task.note.name
@@ -186,9 +184,9 @@ def _confirm(run: Run, payer: Payer, requested: RequestedTraining, extras: Mappi
     public_name = _choose_public_name(run, requested)
     allowlist = resolve_allowlist(payer.client, requested.request.readers, requested.identity.account)
     disk_note = describe_disk(run, requested.stops.keep_policy)
-    limit, covers_fees = confirm_price(run, payer.cap, public_name, allowlist, disk_note)
+    limit = confirm_price(run, payer.budget, public_name, allowlist, disk_note)
     training_digest = requested.identity.fingerprint.compiled
-    return partial(run.start, limit, covers_fees, training=training_digest, public=public_name, **extras)
+    return partial(run.start, limit, training=training_digest, public=public_name, **extras)
 
 
 def _choose_public_name(run: Run, requested: RequestedTraining) -> str:

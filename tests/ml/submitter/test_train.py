@@ -70,7 +70,7 @@ def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
     scheduler = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, T_max=60)
     right = {"right": lambda outputs, targets: (outputs.argmax(1) == targets).float().mean()}
     more: dict[str, Any] = {"epochs": 15, "validation": (X[::2], Y[::2]), "metrics": right, "name": "halves"}
-    assert solvent.train(model, loss, optimizer, loader, scheduler=scheduler, limit=2, **more) is model
+    assert solvent.train(model, loss, optimizer, loader, scheduler=scheduler, budget=2, **more) is model
     output = join_lines(capsys.readouterr().out)
     score = (model(X[::2]).argmax(1) == Y[::2]).float().mean().item()
     assert score > 0.7
@@ -88,7 +88,7 @@ def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
     assert "is not paid again" in printed
     assert len(me.tasks()) == 1
     with pytest.raises(InvalidRequest, match="another training"):
-        solvent.train(*setup(), (X, Y), steps=5, limit=2, name="halves")
+        solvent.train(*setup(), (X, Y), steps=5, budget=2, name="halves")
 
 
 @pytest.mark.story
@@ -108,14 +108,14 @@ def test_an_interrupted_call_is_resumed_and_a_trained_model_trains_further(
         with monkeypatch.context() as patches:
             patches.setattr(module, function, interrupt)
             with pytest.raises(KeyboardInterrupt) as caught:
-                solvent.train(model, loss, optimizer, (X, Y), steps=20, limit=2, request=request)
+                solvent.train(model, loss, optimizer, (X, Y), steps=20, budget=2, request=request)
     assert "'Sequential' continues on the network" in str(caught.value)
-    solvent.train(model, loss, optimizer, (X, Y), steps=20, limit=2, request=request)
+    solvent.train(model, loss, optimizer, (X, Y), steps=20, budget=2, request=request)
     assert len(me.tasks()) == before + 1
     first = find_task("Sequential", me.client)
     assert me.client.read(groups.READERS, first) is not None
     assert not same(model, setup()[0])
-    solvent.train(model, loss, optimizer, (X, Y), steps=20, limit=2, name="further", request=request)
+    solvent.train(model, loss, optimizer, (X, Y), steps=20, budget=2, name="further", request=request)
     assert me.task("further").look().task.spec.base == first
 
 
@@ -130,7 +130,7 @@ def test_a_model_that_uploads_other_weights_after_a_restart_pays_once(
             model = nn.Linear(6, 50)
             nn.init.normal_(model.weight, std=0.02)  # as the new last layer of a pretrained model
         optimizer = torch.optim.SGD(model.parameters())
-        return solvent.train(model, nn.CrossEntropyLoss(), optimizer, (X, Y), steps=10, limit=2)
+        return solvent.train(model, nn.CrossEntropyLoss(), optimizer, (X, Y), steps=10, budget=2)
 
     before = len(me.tasks())
     with monkeypatch.context() as patches:
@@ -170,7 +170,7 @@ def test_a_user_error_is_reported_without_internal_frames(tmp_path: Path, monkey
     with running_node(tmp_path) as (_, client):
         monkeypatch.setenv("SOLVENT_URL", client.url)
         with pytest.raises(SolventError, match=r"must have same reduction dim, but got \[40, 6\] X \[5, 2\]") as caught:
-            solvent.train(model, nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr=0.1), (X, Y), limit=2)
+            solvent.train(model, nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr=0.1), (X, Y), budget=2)
     assert caught.value.__cause__ is None
     assert len(traceback.extract_tb(caught.value.__traceback__)) == 2
 
@@ -181,9 +181,9 @@ def test_nothing_is_paid_without_a_limit_or_an_answer(me: Submitter, monkeypatch
     before = len(me.tasks())
     call = (*setup(), (X, Y))
     with pytest.raises(InvalidRequest, match="no argument `epoch`"):
-        solvent.train(*call, epoch=3, limit=2)
+        solvent.train(*call, epoch=3, budget=2)
     with pytest.raises(BudgetExceeded, match=r"more than `limit` 0\.0001 SOLV"):
-        solvent.train(*call, steps=7, limit=0.0001)
+        solvent.train(*call, steps=7, budget=0.0001)
     with pytest.raises(InvalidRequest, match=r"`budget=0\.1\d`"):
         solvent.train(*call, steps=7)
     monkeypatch.setattr("builtins.input", lambda question: "n")
@@ -219,7 +219,7 @@ def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
         optimizers[0].step()
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)  # only a terminal shows a short training's progress
     for model, optimizer in zip(models[1:], optimizers[1:], strict=True):
-        solvent.train(model, nn.MSELoss(), optimizer, loader, epochs=1, limit=2)
+        solvent.train(model, nn.MSELoss(), optimizer, loader, epochs=1, budget=2)
         torch.testing.assert_close(model.weight, models[0].weight)
     (task,) = (one for one in me.tasks() if one.name not in before)
     output = join_lines(capsys.readouterr().out)

@@ -24,7 +24,7 @@ from solvent.ml.submitter.engine.interim_parts import InterimStops
 from solvent.ml.submitter.engine.node_space import measure_run
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
-from solvent.ml.submitter.launch.cost_cap import Cap, quote_maximum
+from solvent.ml.submitter.launch.cost_cap import fit_quote, is_within, quote_maximum
 from solvent.ml.submitter.matching.detection_guarantee import find_weakest
 from solvent.ml.submitter.plan import CheckpointStops, Plan, Single, Stops
 from solvent.ml.submitter.pricing.costs import market_of
@@ -61,7 +61,7 @@ def has_stops_of(plan: Plan, wanted: Plan) -> bool:
     return isinstance(wanted, Single)
 
 
-def divide_loop(run: Run, requested: RequestedTraining, sent: TaskSpec | None, cap: Cap) -> None:
+def divide_loop(run: Run, requested: RequestedTraining, sent: TaskSpec | None, budget: int | None) -> None:
     """Choose the tasks of a run that has not started, and whose plan is `Single` or the loop's own `Stops`.
 
     :param sent: the first task of an earlier call. It may be paid, so the run keeps its division.
@@ -70,7 +70,7 @@ def divide_loop(run: Run, requested: RequestedTraining, sent: TaskSpec | None, c
     request = run.request
     is_divided_by_gas = False
     if sent is None:
-        is_divided_by_gas = _try_short_parts(run, requested.stops.optional, cap, name)
+        is_divided_by_gas = _try_short_parts(run, requested.stops.optional, budget, name)
     elif sent.steps not in _get_stops(run):  # the earlier call added that stop
         later_stops = [stop for stop in _add_stops(run, requested.stops.optional) if stop > sent.steps]
         run.replan(Stops((sent.steps, *later_stops)), request)
@@ -86,14 +86,14 @@ def divide_loop(run: Run, requested: RequestedTraining, sent: TaskSpec | None, c
     # Only an exact checkpoint can be computed again, if its solver does not serve it.
     is_exact = request.mode == tasks.EXACT
     may_merge = is_exact and sent is None and not requested.stops.may_intervene and not is_divided_by_gas
-    if may_merge and not _saves_disk_in_parts(run, requested, cap, name) and _try_one_task(run, parts.steps):
+    if may_merge and not _saves_disk_in_parts(run, requested, budget, name) and _try_one_task(run, parts.steps):
         return
     run.replan(InterimStops(parts.steps), request)
-    if not _can_start_unsettled(run, sent, cap, name):
+    if not _can_start_unsettled(run, sent, budget, name):
         run.replan(parts, request)
 
 
-def _try_short_parts(run: Run, optional_stops: Sequence[int], cap: Cap, name: str) -> bool:
+def _try_short_parts(run: Run, optional_stops: Sequence[int], budget: int | None, name: str) -> bool:
     """Plan a long loop in short parts, and return whether it was. This refuses nothing that fewer tasks would train."""
     # Each tolerant task has a profile of its own, which could find a later part unfit.
     if run.request.mode != tasks.EXACT or _measure_step_gas(run) * run.builder.bundle.record.steps < 2 * PART_GAS:
@@ -106,7 +106,7 @@ def _try_short_parts(run: Run, optional_stops: Sequence[int], cap: Cap, name: st
     run.replan(Stops(stops), run.request)
     with suppress(InvalidRequest, TaskTooLarge, tasks.InvalidSpec):
         maximum = quote_maximum(run, name)
-        if _is_within(cap, maximum):
+        if is_within(budget, maximum):
             return True
         budget = show_amount(maximum, "up")
         print_line(f"To see logs and checkpoints along the way, in {len(stops):,} tasks, allow a budget of {budget}.")
@@ -114,14 +114,14 @@ def _try_short_parts(run: Run, optional_stops: Sequence[int], cap: Cap, name: st
     return False
 
 
-def _saves_disk_in_parts(run: Run, requested: RequestedTraining, cap: Cap, name: str) -> bool:
+def _saves_disk_in_parts(run: Run, requested: RequestedTraining, budget: int | None, name: str) -> bool:
     """Return whether one task would pile up large states that the trainer does not keep, and parts are affordable."""
     stops = len(_get_stops(run))
     kept = requested.stops.keep_policy.checkpoints
     if kept is None or stops > MAX_PARTS:
         return False
     surplus = (stops - max(kept, 1)) * measure_run(run.quote).result
-    return surplus > MAX_SURPLUS_BYTES and _is_within(cap, quote_maximum(run, name))
+    return surplus > MAX_SURPLUS_BYTES and is_within(budget, quote_maximum(run, name))
 
 
 def _get_stops(run: Run) -> tuple[int, ...]:
@@ -156,12 +156,7 @@ def split_long_parts(stops: Sequence[int], update_ends: Sequence[int], step_gas:
     return tuple(sorted(all_stops))
 
 
-def _is_within(cap: Cap, maximum: int) -> bool:
-    limit = cap.max_fee if cap.budget is None else cap.budget
-    return limit is None or maximum <= limit
-
-
-def _can_start_unsettled(run: Run, sent: TaskSpec | None, cap: Cap, name: str) -> bool:
+def _can_start_unsettled(run: Run, sent: TaskSpec | None, budget: int | None, name: str) -> bool:
     """Return whether a run's parts can start from unsettled proofs. If not, each waits for the one before."""
     record = run.builder.bundle.record
     # Before that version, no solver stakes for the parts that its false proof would waste.
@@ -176,15 +171,15 @@ def _can_start_unsettled(run: Run, sent: TaskSpec | None, cap: Cap, name: str) -
         print_line("With a `seed` in the request and dropout, each part waits for the one before to settle.")
         return False
     try:
-        maximum = cap.quote(run, name)
+        maximum = fit_quote(run, budget, name)
     except (InvalidRequest, TaskTooLarge, tasks.InvalidSpec):
         return False
     # A cut part starts from an uploaded state, which workers of the first release do not support.
     first, *later = run.quote.prices
     if _has_workers(first.offer) and not all(_has_workers(price.offer) for price in later):
         return False
-    # All parts may hold their deposits at once, so a cap that suffices for settled parts may not suffice for these.
-    if not _is_within(cap, maximum):
+    # All parts may hold their deposits at once, so a budget that suffices for settled parts may not do for these.
+    if not is_within(budget, maximum):
         print_line(f"With a budget below {show_amount(maximum, 'up')}, each part waits for the one before to settle.")
         return False
     return True

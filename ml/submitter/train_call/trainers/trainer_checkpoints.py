@@ -228,4 +228,4 @@ def _reopen_at_checkpoint(call: TrainingCall, candidate: _Candidate, stops: Sequ
         f"The checkpoint is from {run.name!r}, after {candidate.parts:,} of {len(run_stops):,} parts. That run "
         "continues on the batches that it recorded."
     )
-    return Position(reopen(run, call.payer.cap), candidate.parts, updates_done)
+    return Position(reopen(run, call.payer.budget), candidate.parts, updates_done)

@@ -41,7 +41,7 @@ def train(notebook: Notebook, budget: Any, rate: float = 0.1) -> Any:
     torch.manual_seed(0)
     model = nn.Linear(3, 1)
     optimizer = torch.optim.SGD(model.parameters(), lr=rate)
-    terms = notebook.terms | {"limit": None, "budget": budget}
+    terms = notebook.terms | {"budget": budget}
     return solvent.train(model, nn.MSELoss(), optimizer, (X, Y), steps=8, batch_size=4, **terms)
 
 

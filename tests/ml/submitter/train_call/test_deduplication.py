@@ -79,7 +79,7 @@ def submit(payer: Submitter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         optimizer = given.optimizer(model.parameters())
         usual = {"steps": 6, "scheduler": optim.lr_scheduler.ExponentialLR(optimizer, given.gamma), "compare": False}
         with pytest.raises(Followed) as followed:
-            solvent.train(model, given.loss, optimizer, (given.x, Y), limit=5, account=payer, **usual | keywords)
+            solvent.train(model, given.loss, optimizer, (given.x, Y), budget=5, account=payer, **usual | keywords)
         return followed.value.args[0]
 
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))

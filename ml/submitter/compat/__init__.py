@@ -1,1 +1,0 @@
-"""The submitter's interface of release 0.2.0."""
