@@ -55,6 +55,7 @@ from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.chain import account
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
+from tests.support.submitting import fetch_model
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
 TEXTS = ["w0 w2 w4", "w1 w3 w5 w1 w3"]
@@ -121,7 +122,7 @@ def test_the_best_part_is_certified_with_its_tokenizer_here_and_for_a_third_part
     assert "Batch size of an update: 4\n" in card.text
 
     notebook.move_to("elsewhere")
-    trained = notebook.me.task(last).result()  # this part has no init program of its own
+    trained = fetch_model(notebook.me, last)  # this part has no init program of its own
     trained.certify("fetched", notebook.client)
     verify_folder("fetched", notebook.site.genesis)
     companions = trained.model_format.companions
@@ -210,7 +211,7 @@ def test_a_sentence_transformers_folder_gives_its_embeddings_to_a_third_party(
     train(notebook, SentenceTransformerTrainer(model, arguments, rows, loss=MultipleNegativesRankingLoss(model)))
     (task_id,) = notebook.tasks
     notebook.move_to("elsewhere")
-    notebook.me.task(task_id).result().certify("model", notebook.client)
+    fetch_model(notebook.me, task_id).certify("model", notebook.client)
     assert "1_Pooling/config.json" in verify_folder("model", notebook.site.genesis).weights.model_format.companions
     torch.testing.assert_close(SentenceTransformer("model").encode(TEXTS), model.encode(TEXTS), rtol=1e-5, atol=1e-6)
     assert ModelCard.load(Path("model", "README.md")).data.library_name == "sentence-transformers"
@@ -229,7 +230,7 @@ def test_a_private_task_publishes_nothing_of_its_tokenizer(notebook: Notebook) -
     assert not notebook.client.is_served(bytes.fromhex(bundle.model_format.companions_blob))  # type: ignore[attr-defined]
     assert AutoTokenizer.from_pretrained("model")(TEXTS) == trainer.processing_class(TEXTS)
     assert explain_unfixed_files(Path("model")) == ""
-    replace(notebook.me.task(task_id).result(), bundle=None).certify("elsewhere", notebook.client)
+    replace(fetch_model(notebook.me, task_id), bundle=None).certify("elsewhere", notebook.client)
     assert "only on the submitter's machine, and it is unusable" in explain_unfixed_files(Path("elsewhere"))
 
 

@@ -19,6 +19,7 @@ from solvent.ml.training.saved_models.input_files import read_start_leaves, read
 from tests.finetuning import tiny
 from tests.support.hub import REPOSITORY, running_hub
 from tests.support.notebook import Notebook
+from tests.support.submitting import fetch_model
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 HEADS = {"original_module", "modules_to_save"}
@@ -110,5 +111,5 @@ def test_a_folder_has_what_the_hubs_base_lacks(
         assert list_published() == fresh
         assert f"--replay all --base {REPOSITORY}\n" in Path("model", "README.md").read_text()
 
-        notebook.me.task(task_id).result().certify("model", notebook.client, include_data=True)
+        fetch_model(notebook.me, task_id).certify("model", notebook.client, include_data=True)
         assert list_published() == {*fresh, "model.base_model.model.model.embed_tokens.weight"}

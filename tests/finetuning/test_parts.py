@@ -43,6 +43,7 @@ from tests.finetuning.trainers_in_parts import (
     make,
 )
 from tests.support.notebook import Notebook
+from tests.support.submitting import fetch_model
 
 
 def test_parts_and_a_second_call_log_and_train_as_the_trainer_does_and_a_rerun_pays_nothing(
@@ -222,6 +223,6 @@ def test_the_folder_of_dpo_has_no_reference_model(notebook: Notebook, tmp_path: 
         DPOTrainer(model, reference, arguments, train_dataset=rows, processing_class=tokenizer), **notebook.terms
     )
     (task,) = notebook.tasks
-    notebook.me.task(task).result().certify(tmp_path / "model", notebook.site.client)
+    fetch_model(notebook.me, task).certify(tmp_path / "model", notebook.site.client)
     torch.testing.assert_close(load_file(tmp_path / "model" / "model.safetensors"), dict(model.state_dict()))
     assert (tmp_path / "model" / "config.json").exists()

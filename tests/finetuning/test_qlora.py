@@ -50,6 +50,7 @@ from tests.finetuning import tiny
 from tests.finetuning.model_folders import capture_here
 from tests.solvent.certificates.verifying import list_standings, verify
 from tests.support.notebook import Notebook
+from tests.support.submitting import fetch_model
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 TOKENS = (torch.arange(20)[:, None] * 3 + torch.arange(8)) % 50 + 6
@@ -242,7 +243,7 @@ def test_a_plain_loop_trains_further_with_each_call_and_a_repeated_one_is_free(n
             solvent.train(ours, None, optimizer, loader, epochs=1, advance=True, **notebook.terms)
         assert_same_adapter(ours, theirs, start)
         assert len(notebook.tasks) == 2
-    loaded = notebook.me.task(list(notebook.tasks)[-1]).result().load_into(build()[0])
+    loaded = fetch_model(notebook.me, list(notebook.tasks)[-1]).load_into(build()[0])
     assert torch.equal(read_trained(loaded), read_trained(ours))
 
 
@@ -387,7 +388,7 @@ def test_a_certified_adapter_verifies_and_loads_onto_the_quantized_base(
     assert document["ok"], document
     assert list_standings(document)["training"] == "checked"
     (task_id,) = notebook.tasks
-    notebook.me.task(task_id).result().certify(folder, notebook.client, include_data=True)
+    fetch_model(notebook.me, task_id).certify(folder, notebook.client, include_data=True)
     notebook.move_to("elsewhere")
     assert verify(notebook.site, folder, "--replay", "all")["ok"]
 

@@ -28,6 +28,7 @@ from solvent.runtime.pallets import tasks
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.chain import account
 from tests.support.notebook import Notebook
+from tests.support.submitting import fetch_model
 
 TOKENS = (torch.arange(8)[:, None] + torch.arange(6)) % 20
 DATA = {"input_ids": TOKENS, "labels": TOKENS}
@@ -112,7 +113,7 @@ def test_an_adapter_that_would_lose_trained_weights_is_saved_whole_and_no_path_i
 def test_llama_loads_from_the_file_and_folder_that_a_third_party_fetches(notebook: Notebook, tmp_path: Path) -> None:
     task = train(notebook, model := llama())
     notebook.move_to("elsewhere")
-    trained = notebook.me.task(task).result()
+    trained = fetch_model(notebook.me, task)
     trained.save(tmp_path / "model.safetensors")
     trained.certify(tmp_path / "folder", notebook.site.client)
     load_model(again := llama(), tmp_path / "model.safetensors")
@@ -130,7 +131,7 @@ def test_an_adapter_folder_loads_and_its_certificate_covers_names_and_configurat
     assert bundle is not None
     assert bundle.halves
     notebook.move_to("elsewhere")
-    notebook.me.task(task).result().certify(folder, notebook.site.client)
+    fetch_model(notebook.me, task).certify(folder, notebook.site.client)
     assert {path.name for path in folder.iterdir()} == {
         ".gitattributes",
         ADAPTER_FILE,
@@ -170,7 +171,7 @@ def test_the_configuration_of_a_private_task_stays_off_the_chain(notebook: Noteb
     public = read_format(notebook.client.read(tasks.PROGRAMS, notebook.tasks[task].init_program))
     assert public is not None
     assert (public.weights_file, public.files) == (ADAPTER_FILE, {})
-    notebook.me.task(task).result().certify(tmp_path / "adapter", notebook.site.client)
+    fetch_model(notebook.me, task).certify(tmp_path / "adapter", notebook.site.client)
     assert PeftModel.from_pretrained(llama(), tmp_path / "adapter")(**DATA).loss == model(**DATA).loss
     verified = verify_folder(tmp_path / "adapter", notebook.site.genesis, accept_unconfirmed=True)
     assert (verified.ok, verified.uncovered) == (False, ["adapter_config.json"])

@@ -32,6 +32,7 @@ from tests.finetuning import tiny
 from tests.finetuning.model_folders import capture_here
 from tests.solvent.certificates.verifying import verify
 from tests.support.notebook import Notebook
+from tests.support.submitting import submit_task
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 SETTINGS: dict[str, Any] = {
@@ -192,7 +193,7 @@ def test_a_schedule_that_began_with_the_padded_program_continues_with_it(
 ) -> None:
     with compiling_as_released():
         padded = task_files.capture(task_file, tmp_path / "padded")
-    notebook.me.submit(padded, Request(price_limit=10, start=Start(until=1))).result()
+    submit_task(notebook.me, padded, Request(price_limit=10, start=Start(until=1))).result()
     (first,) = notebook.tasks
     unpadded = task_files.capture(task_file, tmp_path / "unpadded")
     assert unpadded.record.train != padded.record.train
@@ -204,6 +205,6 @@ def test_a_schedule_that_began_with_the_padded_program_continues_with_it(
     ):
         # It is the same training, and a newer library has written the files.
         assert not continued_format.list_outdated_files(notebook.me.client, unpadded, first)
-    notebook.me.submit(unpadded, Request(price_limit=10, start=Start(continues=first))).result()
+    submit_task(notebook.me, unpadded, Request(price_limit=10, start=Start(continues=first))).result()
     began, resumed = notebook.tasks.values()
     assert (resumed.program, resumed.first_step) == (began.program, 1)

@@ -39,6 +39,7 @@ from tests.finetuning.model_folders import capture_here
 from tests.solvent.certificates.chains import forge_certificate, read_evidence, rewrite_digests
 from tests.solvent.certificates.verifying import verify
 from tests.support.notebook import Notebook
+from tests.support.submitting import submit_task
 
 pytestmark = pytest.mark.usefixtures("library_warnings")
 TEXTS = ["w0 w2 w4", "w1 w3 w5 w1 w3"]
@@ -172,7 +173,7 @@ def certify(notebook: Notebook, text: str, folder: Path, steps: int | None = Non
     file = folder.with_suffix(".py")
     file.write_text(COMMON + text)
     bundle = task_files.capture(file, folder.with_suffix(".compiled"), steps)
-    notebook.me.submit(bundle, notebook.terms["request"]).result().certify(folder, notebook.client)
+    submit_task(notebook.me, bundle, notebook.terms["request"]).result().certify(folder, notebook.client)
     return folder
 
 
@@ -541,7 +542,7 @@ def test_a_continuation_with_other_files_is_not_verified_whoever_writes_its_fold
     def train_from(start: Start, folder: Path) -> tuple[bytes, bool]:
         """Return the task, and whether a stranger's folder of it is verified."""
         request = dataclasses.replace(notebook.terms["request"], start=start)
-        trained = notebook.me.submit(bundle, request).result()
+        trained = submit_task(notebook.me, bundle, request).result()
         messages: list[str] = []
         write_model_folder(notebook.client, trained.name, trained.state, None, folder, warn=messages.append)
         is_verified = verify(notebook.site, folder)["ok"]

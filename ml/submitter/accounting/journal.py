@@ -150,7 +150,7 @@ class Journal:
     """Settings of the command or call that began the run, such as ``out``, the model's file."""
     created: float = field(default_factory=time.time)
     former_name: str = ""
-    """The default name that releases up to 0.6.1 would have given it, if that is another. It answers to both."""
+    """A second name that it answers to: the model's class, if the run was named after a repository or a folder."""
 
     @classmethod
     def read(cls, folder: Path) -> Journal:

@@ -138,9 +138,8 @@ def test_a_continued_run_stays_within_its_own_budget(payer: Payer, line: str) ->
     assert 0 < payer.most_spent <= budget
 
 
-@pytest.mark.parametrize("cap", ["--budget", "--max-fee"])
 def test_the_budget_of_a_resumed_run_includes_what_it_paid_before(
-    payer: Payer, cap: str, monkeypatch: pytest.MonkeyPatch
+    payer: Payer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
@@ -149,7 +148,7 @@ def test_the_budget_of_a_resumed_run_includes_what_it_paid_before(
     budget = payer.quote(line)
     with monkeypatch.context() as after_the_first_part:
         after_the_first_part.setattr(run.Run, "trained", interrupt)
-        assert payer.invoke(line, cap, 50).exit_code == 130
+        assert payer.invoke(line, "--budget", 50).exit_code == 130
     (journal,) = list_runs().values()
     paid = payer.initial - payer.read_free()
     assert paid > 0

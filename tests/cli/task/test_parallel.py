@@ -18,11 +18,14 @@ from solvent.client import Client
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter import Submitter
 from solvent.ml.submitter.accounting.journal import list_runs
-from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.start_state import Start
+from solvent.ml.submitter.plan import NEVER
 from solvent.ml.submitter.pricing.costs import paid_for
+from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.snapshots import find_tasks
-from solvent.ml.workloads.released import Division, Round, train_together
+from solvent.ml.workloads.resuming import resume_shards
+from solvent.ml.workloads.shards import Shards
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups
 from solvent.runtime.parameters import TOKEN
@@ -51,7 +54,7 @@ def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DirectStage:
 def test_a_single_trainer_begins_and_the_same_command_resumes(tmp_path: Path, stage: DirectStage) -> None:
     file = tmp_path / "model.py"
     file.write_text(SOURCE)
-    division, out = Division(4, 2, "momentum", 40), tmp_path / "model.safetensors"
+    out = tmp_path / "model.safetensors"
     typed = ["train", str(file), "--parallel", "4", "--rounds", "2", "--merge", "momentum", "--steps", "40"]
     typed += ["--price-limit", "100", "--from", SUBMITTER, "--yes", "--out", str(out)]
     with Submitter(SUBMITTER, cast(Client, TurnTakingClient(stage.market.chain, stage.turn))) as me:
@@ -72,14 +75,13 @@ def test_a_single_trainer_begins_and_the_same_command_resumes(tmp_path: Path, st
         assert f"and {show_amount(calls)} in fees" in output
         first, listed = tasks[-1][0], " ".join(CliRunner().invoke(command, ["list"]).output.split())
         assert "model Shards finished 10" in listed
-        begun, rounds = replace(REQUEST, start=Start(continues=first)), list[Round]()
         assert CliRunner().invoke(command, [*typed, "--continue", "0x" + first.hex()]).exit_code == 0
-        trained = train_together(me, str(file), division, request=begun, tell=rounds.append)
+        run = Run.open("model", me.seed, me.client)
+        rounds, trained = list(run.rounds()), run.result()
         assert len(find_tasks(me.client)) == len(tasks), "nothing is trained or paid for twice"
         assert (trained.name, rounds) == (tasks[0][0], []), "the same from a program"
         assert f"test accuracy {trained.accuracy():.2%}" in output.split("Finished round 2")[1].split("Submitted")[0]
-        with pytest.raises(BudgetExceeded, match="more than `max_fee`"):
-            train_together(me, file, division, request=REQUEST, max_fee=10)
+        assert "more than --budget" in CliRunner().invoke(command, [*typed, "--budget", "0.00000001"]).output
         assert len(find_tasks(me.client)) == len(tasks)
         gc.collect()
         assert len(list((tmp_path / "home/solvent/runs").iterdir())) == 1, "nothing stays of what was too dear"
@@ -87,19 +89,19 @@ def test_a_single_trainer_begins_and_the_same_command_resumes(tmp_path: Path, st
 
 @pytest.mark.thorough
 def test_resuming_without_the_options_keeps_readers_shards_and_budget(tmp_path: Path, stage: DirectStage) -> None:
-    def interrupt(_: Round) -> None:
-        raise KeyboardInterrupt
-
     file, readers = tmp_path / "model.py", tuple(to_ss58(account(f"//{name}")) for name in (*HONEST, *VERIFIERS))
     file.write_text(SOURCE + "MAPPED = True")
     with Submitter(SUBMITTER, cast(Client, TurnTakingClient(stage.market.chain, stage.turn))) as me:
-        closed, division = replace(REQUEST, readers=readers), Division(2, 2, "mean", 4, 8)
-        with pytest.raises(KeyboardInterrupt):
-            train_together(me, file, division, request=closed, max_fee=50 * TOKEN, tell=interrupt)
+        private = replace(REQUEST, readers=readers)
+        begun = Run.create(me.seed, me.client, file, Shards(2, 2, "mean"), private, steps=4, batch_size=8)
+        begun.start(50 * TOKEN)
+        next(begun.rounds())
         bare = replace(REQUEST, start=Start(continues=find_tasks(me.client)[0][0]))
         with pytest.raises(InvalidRequest, match="2 rounds, and cannot resume with 3"):
-            train_together(me, file, Division(rounds=3), request=bare)
-        trained = train_together(me, file, request=bare)
+            resume_shards(me.seed, me.client, {"rounds": 3}, NEVER, bare, budget=None)
+        resumed = resume_shards(me.seed, me.client, {}, NEVER, bare, budget=None)
+        assert resumed is not None
+        trained = resumed.result()
         assert [run.limit for run in list_runs().values()] == [50 * TOKEN]
         assert [groups.is_private(stage.state, name) for name, _ in find_tasks(me.client)] == [True] * 5
         assert trained.model()["0.weight"].shape == (8, 6), "the last merge has what stayed at home"

@@ -217,7 +217,7 @@ def test_an_unmeasurable_or_too_expensive_training_is_refused_before_payment(
     for case, arguments, reason in (
         (other, ("--stop-at", 0.9), "class labels"),
         (other, ("--stop-below", 0.9), "0 samples in it, and batches of 5"),
-        (bundle, ("--max-fee", "0.000000001"), "more than --max-fee"),
+        (bundle, ("--budget", "0.000000001"), "more than --budget"),
     ):
         refused = train(case, *arguments)
         assert (refused.exit_code, reason in refused.stderr) == (1, True), refused.output

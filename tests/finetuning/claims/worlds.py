@@ -46,6 +46,7 @@ from tests.solvent.lying_node import Node
 from tests.support.evaluations import copying_labels
 from tests.support.notebook import Notebook
 from tests.support.seeds import seed_generators, seed_secrets
+from tests.support.submitting import submit_task
 
 STRANGER = "//Bob"
 RETENTION = 150
@@ -256,7 +257,7 @@ class World:
         bundle = self.lab.compile(script)
         self._seed(len(self.trainings))
         request = replace(_request(self.kind.has_private_training), start=start, checkpoint_interval=INTERVAL, audits=1)
-        trained = self._notebook.me.submit(bundle, request).result()
+        trained = submit_task(self._notebook.me, bundle, request).result()
         self.trainings.append(trained.name)
         return trained
 

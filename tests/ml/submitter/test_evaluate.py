@@ -40,6 +40,7 @@ from tests.solvent.certificates.verifying import list_standings, verify
 from tests.support.chain import account, secret_key_of
 from tests.support.evaluations import copying_labels, evaluate_locally, terms_of
 from tests.support.notebook import Notebook
+from tests.support.submitting import fetch_model
 
 pytestmark = pytest.mark.extended
 TASK_FILE = """
@@ -452,12 +453,12 @@ def test_a_card_with_other_scores_is_reported(scored: Scored, folder: Path, old:
 def test_writing_the_model_again_keeps_its_scores_and_another_model_removes_them(scored: Scored, folder: Path) -> None:
     notebook = scored.notebook
     card = (folder / "README.md").read_text()
-    notebook.me.task(notebook.tasks[scored.evaluation.task].base).result().certify(folder, notebook.client)
+    fetch_model(notebook.me, notebook.tasks[scored.evaluation.task].base).certify(folder, notebook.client)
     assert "model-index" in card
     assert card.partition("\n---\n")[0] == (folder / "README.md").read_text().partition("\n---\n")[0]
     assert scored.verify(folder)["scores"]
     with pytest.warns(UserWarning, match="were replaced"):
-        notebook.me.task(scored.evaluation.task).result().certify(folder, notebook.client)
+        fetch_model(notebook.me, scored.evaluation.task).certify(folder, notebook.client)
     assert not (folder / "evaluations").exists()
 
 

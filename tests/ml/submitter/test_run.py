@@ -539,7 +539,8 @@ def store_as_release_4(run: Run) -> None:
     path = run.folder / JOURNAL_FILE
     stored = json.loads(path.read_text())
     for entry in stored["entries"]:
-        del entry["sent_at"], entry["paying_call"]
+        del entry["may_be_paid"], entry["sent_at"], entry["paying_call"]
+    del stored["format"]
     path.write_text(json.dumps(stored))
     for entry in run.journal.entries:
         write_note(entry.task, replace(read_note(entry.task), written=run.client.read(timestamp.NOW) / 1000))

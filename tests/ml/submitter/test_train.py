@@ -37,6 +37,7 @@ from tests.support.node import running_node
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
 from tests.support.seeds import start_unseeded
+from tests.support.submitting import list_task_ids
 from tests.support.terminals import blocks
 
 GUIDE = Path(__file__).resolve().parents[3] / "docs" / "tutorials" / "first-task.md"
@@ -76,7 +77,7 @@ def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
     assert score > 0.7
     assert "\n60 updates of 10 samples cost at most 0." in output
     assert f"on 20 held-out samples: accuracy {score:.1%}, right {score:.4g}." in output
-    (name,) = (task.name for task in me.tasks())
+    (name,) = list_task_ids(me)
     assert me.client.read(tasks.NAMES, name) == "halves"
     assert find_task("halves", me.client) == name
     again, loss, optimizer = setup(seed=1)  # as after a restart of the kernel
@@ -86,7 +87,7 @@ def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
     printed = join_lines(capsys.readouterr().out)
     assert "'halves' was submitted before, and is settled" in printed
     assert "is not paid again" in printed
-    assert len(me.tasks()) == 1
+    assert len(list_task_ids(me)) == 1
     with pytest.raises(InvalidRequest, match="another training"):
         solvent.train(*setup(), (X, Y), steps=5, budget=2, name="halves")
 
@@ -100,7 +101,7 @@ def test_an_interrupted_call_is_resumed_and_a_trained_model_trains_further(
     def interrupt(*_: Any, **__: Any) -> NoReturn:
         raise KeyboardInterrupt
 
-    before, chosen = len(me.tasks()), [to_ss58(account(who)) for who in ("//Solver", "//Verifier")]
+    before, chosen = len(list_task_ids(me)), [to_ss58(account(who)) for who in ("//Solver", "//Verifier")]
     request = Request(readers=tuple(chosen))
     model, loss, optimizer = setup()
     # It is interrupted before anything is sent, and after.
@@ -111,12 +112,12 @@ def test_an_interrupted_call_is_resumed_and_a_trained_model_trains_further(
                 solvent.train(model, loss, optimizer, (X, Y), steps=20, budget=2, request=request)
     assert "'Sequential' continues on the network" in str(caught.value)
     solvent.train(model, loss, optimizer, (X, Y), steps=20, budget=2, request=request)
-    assert len(me.tasks()) == before + 1
+    assert len(list_task_ids(me)) == before + 1
     first = find_task("Sequential", me.client)
     assert me.client.read(groups.READERS, first) is not None
     assert not same(model, setup()[0])
     solvent.train(model, loss, optimizer, (X, Y), steps=20, budget=2, name="further", request=request)
-    assert me.task("further").look().task.spec.base == first
+    assert me.client.read(tasks.TASKS, find_task("further", me.client)).spec.base == first
 
 
 @pytest.mark.story
@@ -132,7 +133,7 @@ def test_a_model_that_uploads_other_weights_after_a_restart_pays_once(
         optimizer = torch.optim.SGD(model.parameters())
         return solvent.train(model, nn.CrossEntropyLoss(), optimizer, (X, Y), steps=10, budget=2)
 
-    before = len(me.tasks())
+    before = len(list_task_ids(me))
     with monkeypatch.context() as patches:
         patches.setattr(snapshots, "poll_task", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
@@ -142,7 +143,7 @@ def test_a_model_that_uploads_other_weights_after_a_restart_pays_once(
         call(model)
     with pytest.raises(InvalidRequest, match="other initial weights: pass name='Linear'"):
         call()
-    assert len(me.tasks()) == before + 1
+    assert len(list_task_ids(me)) == before + 1
     lineage = CliRunner().invoke(command, ["lineage", "Linear", "--url", url]).output
     assert "Linear" in lineage
     assert "started from uploaded weights" in " ".join(lineage.split())
@@ -177,12 +178,12 @@ def test_a_user_error_is_reported_without_internal_frames(tmp_path: Path, monkey
 
 @pytest.mark.extended
 @pytest.mark.usefixtures("node")
-def test_nothing_is_paid_without_a_limit_or_an_answer(me: Submitter, monkeypatch: pytest.MonkeyPatch) -> None:
-    before = len(me.tasks())
+def test_nothing_is_paid_without_a_budget_or_an_answer(me: Submitter, monkeypatch: pytest.MonkeyPatch) -> None:
+    before = len(list_task_ids(me))
     call = (*setup(), (X, Y))
     with pytest.raises(InvalidRequest, match="no argument `epoch`"):
         solvent.train(*call, epoch=3, budget=2)
-    with pytest.raises(BudgetExceeded, match=r"more than `limit` 0\.0001 SOLV"):
+    with pytest.raises(BudgetExceeded, match=r"more than `budget` 0\.0001 SOLV"):
         solvent.train(*call, steps=7, budget=0.0001)
     with pytest.raises(InvalidRequest, match=r"`budget=0\.1\d`"):
         solvent.train(*call, steps=7)
@@ -192,7 +193,7 @@ def test_nothing_is_paid_without_a_limit_or_an_answer(me: Submitter, monkeypatch
     monkeypatch.setenv("SOLVENT_URL", f"http://127.0.0.1:{reserve_port()}")
     with pytest.raises(NodeUnreachable, match=r"`solvent dev --workers` in a terminal, or `solvent\.dev\(\)`"):
         solvent.train(*call, steps=7)
-    assert len(me.tasks()) == before
+    assert len(list_task_ids(me)) == before
 
 
 @pytest.mark.extended
@@ -208,7 +209,7 @@ def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
     me: Submitter, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     loader = DataLoader(TensorDataset(X[:39], torch.cat([X[:20, :1], -X[20:39, :1]])), batch_size=8)
-    before = {one.name for one in me.tasks()}
+    before = set(list_task_ids(me))
     models = [nn.Linear(6, 1, bias=False) for _ in range(3)]
     for model in models:
         nn.init.zeros_(model.weight)
@@ -221,12 +222,12 @@ def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
     for model, optimizer in zip(models[1:], optimizers[1:], strict=True):
         solvent.train(model, nn.MSELoss(), optimizer, loader, epochs=1, budget=2)
         torch.testing.assert_close(model.weight, models[0].weight)
-    (task,) = (one for one in me.tasks() if one.name not in before)
+    (task,) = set(list_task_ids(me)) - before
     output = join_lines(capsys.readouterr().out)
     assert "\n5 updates on recorded batches cost" in output
     assert "5/5" in output
     assert "7/7" not in output
-    shown = CliRunner().invoke(command, ["losses", "0x" + task.name.hex()]).output
+    shown = CliRunner().invoke(command, ["losses", "0x" + task.hex()]).output
     assert shown.splitlines()[-1].startswith("5,")
 
 

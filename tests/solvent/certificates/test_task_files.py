@@ -20,6 +20,7 @@ from solvent.ml.training import updates
 from solvent.runtime import codec
 from tests.solvent.certificates.verifying import capture_here, list_standings, verify
 from tests.support.notebook import Notebook
+from tests.support.submitting import submit_task
 
 pytestmark = pytest.mark.extended
 TASK = """
@@ -114,7 +115,7 @@ def test_the_bias_of_a_single_output_may_differ_only_if_the_file_draws_it(sharde
     notebook = sharded.notebook
     folder = tmp_path / "model"
     bundle = task_files.capture(sharded.file, tmp_path / "task")
-    notebook.me.submit(bundle, notebook.terms["request"]).result().certify(folder, notebook.client)
+    submit_task(notebook.me, bundle, notebook.terms["request"]).result().certify(folder, notebook.client)
     document = verify(notebook.site, folder, "--task", sharded.file)
     assert document["ok"], document["error"]
     assert "of `model.1.bias` at random. The task file draws another each time, from -0.5 to 0.5" in " ".join(
@@ -150,7 +151,7 @@ def test_a_submitter_cannot_plant_a_bias_that_the_task_file_does_not_draw(
     planted = tmp_path / "planted.py"
     planted.write_text(change_task(f"{shown}; torch.nn.init.constant_(model[1].bias, {bias})"))
     bundle = task_files.capture(planted, tmp_path / "task")
-    notebook.me.submit(bundle, notebook.terms["request"]).result().certify(tmp_path / "model", notebook.client)
+    submit_task(notebook.me, bundle, notebook.terms["request"]).result().certify(tmp_path / "model", notebook.client)
 
     document = verify(notebook.site, tmp_path / "model", "--task", innocent, "--replay", "all")
     assert document["verdict"] == verdict
@@ -166,7 +167,7 @@ def test_inputs_that_differ_in_rounding_are_no_forgery(sharded: Sharded, tmp_pat
     script = script.replace("(1, 4)", "(1, 8192)").replace("(4, 1)", "(8192, 1)")
     file.write_text(script)
     bundle = task_files.capture(file, tmp_path / "task")
-    notebook.me.submit(bundle, notebook.terms["request"]).result().certify(folder, notebook.client)
+    submit_task(notebook.me, bundle, notebook.terms["request"]).result().certify(folder, notebook.client)
 
     for old, new, finding in (
         ("linspace(-1, 1,", "linspace(-1, 1.0000001,", "the data is not"),

@@ -15,12 +15,14 @@ from solvent.extrinsics.balance_checks import LEFT_FOR_FEES
 from solvent.keys import account_of, seed_of
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.accounting.journal import list_runs
-from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
+from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.matching.market import default_price_limit
 from solvent.ml.submitter.plan import Parts
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.runtime.pallets import balances, tasks
 from solvent.runtime.parameters import TOKEN
+from tests.support.submitting import submit_task
 
 pytestmark = pytest.mark.extended
 TASK_FILE = """
@@ -75,20 +77,12 @@ def test_a_call_stays_within_its_quote_which_suffices_as_its_budget(me, capsys):
 
 
 @pytest.mark.thorough
-def test_limit_still_bounds_only_the_escrow_of_one_task(me, capsys):
-    with pytest.raises(BudgetExceeded, match="more than `limit`") as refusal:
-        train(7, limit=0.001)
-    escrow = Decimal(re.search(r"may cost ([\d.]+) SOLV", str(refusal.value))[1])
-    with pytest.raises(BudgetExceeded, match="more than `budget`"):
-        train(7, budget=str(escrow))
-    with pytest.raises(InvalidRequest, match="give only `budget`"):
-        train(7, budget=1, limit=1)
-
-    train(7, limit=str(escrow), name="limited")
-    printed = capsys.readouterr().out
-    journal = read_journal("limited")
-    assert escrow * TOKEN < journal.entries[0].escrow + journal.fees <= find_maximum(printed) * TOKEN
-    assert "`budget` sets a hard cap" in printed
+def test_without_a_budget_the_confirmed_price_caps_the_run(me, capsys, monkeypatch):
+    monkeypatch.setattr("builtins.input", lambda question: "y")
+    before = read_free(me)
+    train(7, name="confirmed")
+    journal = read_journal("confirmed")
+    assert before - read_free(me) < journal.limit <= find_maximum(capsys.readouterr().out) * TOKEN
 
 
 @pytest.mark.thorough
@@ -106,7 +100,6 @@ def test_the_commands_quote_transaction_fees_and_take_a_budget(me, url, tmp_path
     paying = (compiled, "--from", "//Submitter", "--yes")
     escrow = f"{Decimal(estimate['escrow']) / TOKEN:f}"
     assert "with transaction fees, more than --budget" in invoke("submit", *paying, "--budget", escrow).output
-    assert "give only --budget" in invoke("submit", *paying, "--budget", 1, "--max-fee", 1).output
     assert read_free(me) == before
 
     trained = invoke("train", *paying, "--part", 4, "--budget", 5, "--out", tmp_path / "model.safetensors")
@@ -118,11 +111,11 @@ def test_the_commands_quote_transaction_fees_and_take_a_budget(me, url, tmp_path
 @pytest.fixture
 def bundle(me, tmp_path):
     (tmp_path / "line.py").write_text(TASK_FILE)
-    return me.compile(tmp_path / "line.py")
+    return capture(tmp_path / "line.py", tmp_path / "line")
 
 
 def without_proxies(me):
-    """`ONE_AUDIT` as it was priced up to release 0.6.1."""
+    """`ONE_AUDIT` at a price limit that leaves out the fees of proxies."""
     return replace(ONE_AUDIT, price_limit=default_price_limit(me.client))
 
 
@@ -132,17 +125,24 @@ def read_limit(me, task_id):
 
 @pytest.mark.thorough
 def test_the_default_limit_covers_proxies_only_within_the_cap_and_the_balance(me, bundle):
-    covering, plain = me.price(bundle, ONE_AUDIT), me.price(bundle, without_proxies(me))
-    assert covering.spec.price_limit > plain.spec.price_limit
-    assert read_limit(me, me.submit(bundle, ONE_AUDIT).name) == covering.spec.price_limit
-    for offer in (covering, plain):
-        assert read_limit(me, me.submit(bundle, ONE_AUDIT, offer.estimate.escrow).name) == offer.spec.price_limit
+    def submit(payer, budget):
+        (entry,) = submit_task(payer, bundle, ONE_AUDIT, f"{Decimal(budget) / TOKEN:f}").journal.entries
+        return read_limit(me, entry.task)
 
-    just_enough = plain.estimate.escrow + LEFT_FOR_FEES
+    def quote(request):
+        return Run.create(me.seed, me.client, bundle, request=request).quote
+
+    covering, plain = quote(ONE_AUDIT), quote(without_proxies(me))
+    covering_limit, plain_limit = (each.prices[0].offer.spec.price_limit for each in (covering, plain))
+    assert covering_limit > plain_limit
+    assert submit(me, quote(ONE_AUDIT).total) == covering_limit
+    assert submit(me, quote(without_proxies(me)).total) == plain_limit
+
+    just_enough = plain.prices[0].offer.estimate.escrow + LEFT_FOR_FEES
     transfer = balances.Transfer(account_of(seed_of("//Newcomer")), just_enough)
     assert me.client.submit_and_wait(me.seed, "balances", transfer).ok
     with Submitter("//Newcomer", me.client) as newcomer:
-        assert read_limit(me, newcomer.submit(bundle, ONE_AUDIT).name) == plain.spec.price_limit
+        assert submit(newcomer, 50 * TOKEN) == plain_limit
 
 
 @pytest.mark.thorough

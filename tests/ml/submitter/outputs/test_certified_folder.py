@@ -30,6 +30,7 @@ from solvent.ml.training.saved_models import model_folder
 from solvent.ml.training.tensors import ArtifactError
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
+from tests.support.submitting import fetch_model
 
 pytestmark = pytest.mark.extended
 INPUTS = torch.sin(torch.arange(32.0)).view(8, 4)
@@ -153,7 +154,7 @@ def test_another_tasks_folder_is_replaced_with_a_backup_and_no_failure_loses_a_f
     assert read_files(Path(warning.rpartition(" ")[2])).keys() == before.keys() - {"LICENSE", ".gitattributes"}
     assert_certifies(notebook, tmp_path / "unforced", model)
 
-    state, bundle = notebook.me.task(second).result().state, kept_bundle(second)
+    state, bundle = fetch_model(notebook.me, second).state, kept_bundle(second)
     for failing_step in count():
         attempt = tmp_path / f"attempt-{failing_step}"
         for path, data in before.items():
@@ -187,7 +188,7 @@ def test_another_tasks_folder_is_replaced_with_a_backup_and_no_failure_loses_a_f
 
     before = read_files(folder)
     with pytest.warns(UserWarning, match="The earlier ones are in") as caught:  # as in 0.4.0, this replaces
-        notebook.me.task(first).result().certify(folder, notebook.client)
+        fetch_model(notebook.me, first).certify(folder, notebook.client)
     backup = Path(str(caught[0].message).rpartition(" ")[2])
     assert read_files(backup) | {name: before[name] for name in ("LICENSE", ".gitattributes")} == before
 

@@ -16,6 +16,7 @@ from solvent.certificates import verify_folder
 from solvent.ml.submitter.tasks.results import fetch_result
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from tests.support.notebook import Notebook
+from tests.support.submitting import fetch_model
 
 pytestmark = pytest.mark.extended
 TOKENS = torch.arange(8)
@@ -64,7 +65,7 @@ def test_every_machine_gets_the_same_file_of_a_new_a_continued_and_a_fine_tuned_
             notebook.move_to(machine)
             out, folder = tmp_path / f"{machine}.safetensors", tmp_path / f"{machine}-{number}"
             fetch_result(notebook.client, task, kept_bundle(task), out)
-            notebook.me.task(task).result().certify(folder, notebook.site.client)
+            fetch_model(notebook.me, task).certify(folder, notebook.site.client)
             for path in (out, folder / "model.safetensors"):
                 load_model(again := Tied(), path)
                 assert torch.equal(again.head.weight, wanted)
@@ -82,7 +83,7 @@ def test_a_plain_model_that_a_third_party_fetches_keeps_the_released_names(noteb
     (task,) = notebook.tasks
     notebook.move_to("elsewhere")
     fetch_result(notebook.client, task, None, tmp_path / "file")
-    notebook.me.task(task).result().certify(tmp_path / "folder", notebook.site.client)
+    fetch_model(notebook.me, task).certify(tmp_path / "folder", notebook.site.client)
     assert [list(load_file(tmp_path / one)) for one in ("file", "folder/model.safetensors")] == [
         ["model.weight"],
         ["weight"],

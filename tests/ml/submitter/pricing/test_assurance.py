@@ -21,6 +21,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.parameters import TOKEN
 from tests.support.chain import account
+from tests.support.submitting import fetch_model, list_task_ids, price_task
 from tests.support.task_sources import NOTEBOOK_TASK
 
 HUNDRED = {"checkpoint_interval": 2, "price_limit": 10**7}
@@ -62,16 +63,16 @@ def test_an_impossible_request_is_refused_by_name(fields: dict[str, object], wor
 
 @pytest.mark.story
 def test_a_higher_value_buys_more_stake_then_more_audits_then_a_full_audit(me: Submitter, bundle: Bundle) -> None:
-    plain = me.price(bundle, Request(**HUNDRED))
+    plain = price_task(me, bundle, Request(**HUNDRED))
     least = plain.assurance.deterred / TOKEN
-    offers = [me.price(bundle, Request(value=least * times, **HUNDRED)) for times in (10, 200, 1_000)]
+    offers = [price_task(me, bundle, Request(value=least * times, **HUNDRED)) for times in (10, 200, 1_000)]
     for offer, times in zip(offers, (10, 200, 1_000), strict=True):
         assert offer.assurance.deterred >= Request(value=least * times).deterred
     staked, audited, full = offers
     assert (staked.estimate.escrow, staked.spec.audits) == (plain.estimate.escrow, 3)
     assert (audited.spec.audits > 3, audited.assurance.level, full.assurance.level) == (True, "sampled", "full")
     with pytest.raises(InvalidRequest, match="needs a stake of"):
-        me.price(bundle, Request(value=least * 200, audits=audited.spec.audits - 1, **HUNDRED))
+        price_task(me, bundle, Request(value=least * 200, audits=audited.spec.audits - 1, **HUNDRED))
     encoded = (encode(full.spec), bundle.record.train, bundle.record.init, encode(full.options))
     answer = me.client.call("tasks_estimate", *("0x" + one.hex() for one in encoded))
     assert answer["escrow"] == str(full.estimate.escrow)
@@ -89,11 +90,13 @@ def test_a_value_that_nobody_could_stake_for_is_refused_with_what_works(
     bond = me.client.read(workers.WORKERS, (account("//Solver"), "solver")).bond // TOKEN
     value = bond // 10 if limit == 10**5 else bond
     with pytest.raises(InvalidRequest, match=r"`value` .* needs a stake of") as refusal:
-        me.price(bundle, Request(value=value, price_limit=limit))
+        price_task(me, bundle, Request(value=value, price_limit=limit))
     lower = re.search(r"Lower `value` to ([\d,.]+) SOLV", str(refusal.value))[1].replace(",", "")
-    assert me.price(bundle, Request(value=lower, price_limit=limit)).estimate.solver_lock <= bond * TOKEN
+    assert price_task(me, bundle, Request(value=lower, price_limit=limit)).estimate.solver_lock <= bond * TOKEN
     if raised := re.search(r"`price_limit=(\d+)`", str(refusal.value)):
-        assert me.price(bundle, Request(value=value, price_limit=int(raised[1]))).assurance.deterred >= value * TOKEN
+        assert (
+            price_task(me, bundle, Request(value=value, price_limit=int(raised[1]))).assurance.deterred >= value * TOKEN
+        )
     assert bool(raised) == (limit == 10**5)
 
 
@@ -136,7 +139,7 @@ def test_a_fully_audited_task_says_so_before_payment_and_in_its_certificate(
     shown = " ".join(run(url, "task", "submit", *terms, "--from", "//Submitter", "--yes").stdout.split())
     assert shown.index("The work is checked in full") < shown.index("Submitted task")
     name = re.search(r"Submitted task (0x\w+)", shown)[1]
-    me.task(name).result()
+    fetch_model(me, bytes.fromhex(name.removeprefix("0x")))
     assert me.client.call("tasks_get", name)["assurance"]["loss"] == quoted["loss"]
     run(url, "task", "result", name, "--folder", tmp_path / "model")
     card = " ".join((tmp_path / "model" / "README.md").read_text().split())
@@ -150,11 +153,11 @@ def test_a_fully_audited_task_says_so_before_payment_and_in_its_certificate(
 def test_every_task_of_a_run_has_the_assurance(
     me: Submitter, url: str, file: Path, tmp_path: Path, plan: tuple[str, ...]
 ) -> None:
-    before = {one.name for one in me.tasks()}
+    before = set(list_task_ids(me))
     terms = ("--steps", "30", "--assurance", "full", "--value", "20", "--price-limit", 10**7, "--yes")
     done = run(url, "task", "train", file, *plan, *terms, "--from", "//Submitter", "--out", tmp_path / "model")
     assert done.exit_code == 0, done.output
     assert "The work is checked in full" in " ".join(done.stdout.split())
-    options = [me.client.read(tasks.OPTIONS, one.name) for one in me.tasks() if one.name not in before]
+    options = [me.client.read(tasks.OPTIONS, one) for one in list_task_ids(me) if one not in before]
     assert len(options) > 1
     assert all(stated.full_audit and stated.deterred >= 20 * TOKEN for stated in options)

@@ -24,6 +24,7 @@ from solvent.runtime.pallets import tasks
 from tests.scenarios.direct_stages import ReadyStage
 from tests.scenarios.market import BOND, SUBMITTER, DirectChain, Market
 from tests.support.chain import secret_key_of
+from tests.support.submitting import submit_task
 
 pytestmark = pytest.mark.extended
 OTHERS = ("//Solver2", "//Mallory", "//Whistle")
@@ -157,5 +158,5 @@ def test_a_submitter_that_shows_no_estimate_logs_its_warnings(
     for name in OTHERS:
         stage.market.verifier(name, price=10**7).turn()
     with Submitter(SUBMITTER, client) as submitter:
-        submitter.submit(bundle, replace(REQUEST, price_limit=10**6))
+        submit_task(submitter, bundle, replace(REQUEST, price_limit=10**6))
     assert logged == ["Under half of all verifier stake can audit this task. A higher price limit admits more."]

@@ -39,6 +39,7 @@ from solvent.ml.training.local import run_locally
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
 from tests.support.seeds import start_unseeded
+from tests.support.submitting import fetch_model
 
 pytestmark = pytest.mark.extended
 GUIDE = Path(__file__).resolve().parents[4] / "docs" / "guides" / "continuing.md"
@@ -209,7 +210,7 @@ def test_a_model_in_half_precision_keeps_its_dtype_and_continues_from_the_tasks_
     assert {int(entry["step"]) for entry in kept} == {4}
     (first, _), (_, second) = notebook.tasks.items()
     assert (second.base, second.init_program) == (first, b"")
-    assert "model.0.weight:bf16" in notebook.me.task(list(notebook.tasks)[1]).result().state
+    assert "model.0.weight:bf16" in fetch_model(notebook.me, list(notebook.tasks)[1]).state
 
 
 @pytest.mark.thorough(except_cases=["True"])

@@ -27,6 +27,7 @@ from solvent.ml.submitter.train_call.reuse.stored_tasks import FINGERPRINT_FILE,
 from tests.support.node import running_node
 from tests.support.releases import LaterRequest, change_compiler
 from tests.support.seeds import start_unseeded
+from tests.support.submitting import list_task_ids
 
 X = torch.arange(160).reshape(32, 5) ** 2 % 89 / 64
 Y = X[:, :2].argmax(dim=1)
@@ -210,7 +211,7 @@ def test_an_ambiguous_call_is_not_paid_until_the_user_decides(
     submit: Submit, payer: Submitter, monkeypatch: pytest.MonkeyPatch, is_long: bool
 ) -> None:
     submit = partial(submit, request=Request(seed=1))  # with some seeds both GELUs end in the same bits
-    first, count = submit(), len(payer.tasks())
+    first, count = submit(), len(list_task_ids(payer))
     forget_fingerprint(first)
     if is_long:
         monkeypatch.setattr(equivalence, "MAX_OPERATIONS", 0)
@@ -218,7 +219,7 @@ def test_an_ambiguous_call_is_not_paid_until_the_user_decides(
     with pytest.raises(InvalidRequest, match=f"Nothing was paid: name='0x{first.hex()}' confirms"):
         submit()
     assert submit(name=f"0x{first.hex()}") == first == submit()
-    assert len(payer.tasks()) == count
+    assert len(list_task_ids(payer)) == count
 
 
 @pytest.mark.extended

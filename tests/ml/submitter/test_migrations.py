@@ -1,0 +1,159 @@
+"""The journals and notes that releases have stored open in today's layout, and newer ones are refused."""
+
+from __future__ import annotations
+
+import json
+import os
+import pkgutil
+import tarfile
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from solvent.ml.submitter import migrations
+from solvent.ml.submitter.accounting.journal import (
+    BUILT_IN_PLANS,
+    JOURNAL_FILE,
+    Journal,
+    describe_plan,
+    list_runs,
+    read_plan,
+    read_request,
+)
+from solvent.ml.submitter.accounting.task_names import NOTE_FILE, read_note, read_notes, write_note
+from solvent.ml.submitter.errors import JournalUnreadable, NewerFormat
+from solvent.ml.submitter.plan import Plan, Single
+
+DATA = Path(__file__).resolve().parents[2] / "compat" / "data"
+HOMES = sorted(DATA.glob("*/home.tar.xz"))
+
+
+@dataclass(frozen=True)
+class OwnPlan(Single):
+    """A user's own plan."""
+
+
+def enter_home(archive: Path, folder: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    with tarfile.open(archive) as packed:
+        records = [member for member in packed if Path(member.name).name in (JOURNAL_FILE, NOTE_FILE)]
+        packed.extractall(folder, records, filter="data")
+    monkeypatch.setenv("XDG_DATA_HOME", str(folder / "home"))
+    return folder / "home" / "solvent"
+
+
+@pytest.fixture
+def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A journal that 0.7.0 wrote under `limit`."""
+    (found,) = enter_home(DATA / "0.7.0" / "home.tar.xz", tmp_path, monkeypatch).glob(f"runs/*/{JOURNAL_FILE}")
+    return found
+
+
+def change(path: Path, **values: Any) -> None:
+    path.write_text(json.dumps(json.loads(path.read_text()) | values))
+
+
+@pytest.mark.parametrize("archive", HOMES, ids=lambda archive: archive.parent.name)
+def test_the_records_of_a_release_open_unchanged_and_are_stored_again_without_loss(
+    archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    home = enter_home(archive, tmp_path, monkeypatch)
+    stored = {file: file.read_bytes() for file in home.rglob("*.json")}
+    runs, notes = list_runs(), dict(read_notes())
+    assert len(runs) + len(notes) == len(stored) > 0
+    assert {file: file.read_bytes() for file in stored} == stored, "reading writes nothing"
+
+    for folder, journal in runs.items():
+        assert (read_plan(journal), read_request(journal).mode) == (Single(), "exact")
+        assert journal.result in notes
+        journal.write(folder)
+    for task_id, note in notes.items():
+        write_note(task_id, note)
+    assert (list_runs(), dict(read_notes())) == (runs, notes)
+    assert all(json.loads(file.read_bytes())["format"] > 0 for file in stored)
+
+
+def test_every_plan_that_a_release_named_by_its_path_has_a_short_name(path: Path) -> None:
+    for old_path, name in migrations.PLAN_NAMES.items():
+        change(path, plan=[old_path, {}])
+        assert Journal.read(path.parent).plan.name == name
+        assert pkgutil.resolve_name(BUILT_IN_PLANS[name]).__name__ == old_path.partition(":")[2]
+
+
+def test_no_built_in_plan_is_stored_by_its_path() -> None:
+    named = {pkgutil.resolve_name(class_path) for class_path in BUILT_IN_PLANS.values()}
+    derived = {plan for base in (Plan, *named) for plan in base.__subclasses__()}
+    assert {plan for plan in derived if plan.__module__.startswith("solvent.")} == named
+    assert {f"{plan.__module__}:{plan.__name__}" for plan in named} == set(BUILT_IN_PLANS.values())
+    assert describe_plan(Single()).name == "single"
+
+
+def test_a_plan_of_the_user_keeps_its_path(path: Path) -> None:
+    change(path, plan=describe_plan(OwnPlan()))
+    journal = Journal.read(path.parent)
+    assert (journal.plan.name, read_plan(journal)) == (f"{__name__}:OwnPlan", OwnPlan())
+
+
+@pytest.mark.parametrize(("covers_fees", "budget"), [(False, 1030), (True, 1000)])
+def test_a_cap_that_left_out_fees_leaves_the_same_for_tasks(path: Path, covers_fees: bool, budget: int) -> None:
+    change(path, limit=1000, fees=30, covers_fees=covers_fees)
+    Journal.read(path.parent).write(path.parent)
+    assert Journal.read(path.parent).limit == budget
+
+
+@pytest.mark.parametrize(
+    ("stored", "expected"),
+    [
+        ({}, (True, None)),
+        ({"sent_at": -1}, (True, None)),
+        ({"sent_at": None}, (False, None)),
+        ({"sent_at": 7}, (True, 7)),
+    ],
+)
+def test_a_task_may_be_paid_unless_its_journal_says_that_it_was_not_sent(
+    path: Path, stored: dict[str, Any], expected: tuple[bool, int | None]
+) -> None:
+    (entry,) = json.loads(path.read_text())["entries"]
+    del entry["sent_at"]
+    change(path, entries=[entry | stored])
+    (migrated,) = Journal.read(path.parent).entries
+    assert (migrated.may_be_paid, migrated.sent_at) == expected
+
+
+def test_a_crash_while_a_migrated_journal_is_stored_leaves_the_old_one(
+    path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def crash(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    stored, journal = path.read_bytes(), Journal.read(path.parent)
+    monkeypatch.setattr(os, "fsync", crash)
+    with pytest.raises(KeyboardInterrupt):
+        journal.write(path.parent)
+    assert (path.read_bytes(), Journal.read(path.parent)) == (stored, journal)
+
+
+def test_a_newer_journal_is_refused_and_not_taken_for_a_missing_one(path: Path) -> None:
+    change(path, format=99)
+    stored = path.read_bytes()
+    for read in (list_runs, lambda: Journal.read(path.parent)):
+        with pytest.raises(NewerFormat, match=r"run\.json has format 99, .* upgrade Solvent"):
+            read()
+    assert path.read_bytes() == stored
+
+
+def test_a_newer_note_is_refused_and_not_taken_for_a_missing_one(path: Path) -> None:
+    (note,) = path.parents[2].glob(f"tasks/*/{NOTE_FILE}")
+    change(note, format=99)
+    for read in (lambda: list(read_notes()), lambda: read_note(bytes.fromhex(note.parent.name))):
+        with pytest.raises(NewerFormat, match=r"note\.json has format 99"):
+            read()
+
+
+@pytest.mark.parametrize("text", ["", "[]", '{"format": "one"}', '{"format": -1}', '{"plan": 3}', "{}"])
+def test_a_damaged_journal_says_so_and_hides_no_other(path: Path, text: str) -> None:
+    path.write_text(text)
+    with pytest.raises(JournalUnreadable, match="restore it"):
+        Journal.read(path.parent)
+    assert list_runs() == {}
