@@ -199,18 +199,20 @@ test-slow: $(DEV)  ## Run the long tests; installs SeaweedFS and Kubo from conda
 		echo "SeaweedFS and Kubo could not be installed, which needs micromamba or conda. Their tests need them on the PATH."
 	PATH="$$PATH:$(CURDIR)/build/servers/bin" $(PYTEST) -n 3 --dist worksteal -m slow
 
-# Larger fixtures, and the surface that each release had, are used where they lie beside the checkout.
+# Larger fixtures, and the surface of the last release, are used where they lie beside the checkout.
 FIXTURES := ../shared/compat
+MEANT_BREAKS := tests/compat/meant_breaks.txt
 QUICK_FIXTURES := files,keys,blocks,gov,rehearsed,upgraded
 define check_fixtures
 	@if [ -d $(FIXTURES) ]; then set -e; unset PYTHONPATH SOLVENT_DRAFT_RUNTIME; mkdir -p build; \
 		$(BIN)/python $(FIXTURES)/surface.py . >build/surface.json; \
-		for released in $(FIXTURES)/surface-*.json; do $(BIN)/python $(FIXTURES)/compare.py $$released build/surface.json; done; \
+		sed -n 's/^[^#]/--allow=&/p' $(MEANT_BREAKS) | \
+			xargs -d '\n' $(BIN)/python $(FIXTURES)/compare.py $(FIXTURES)/surface-*.json build/surface.json; \
 		$(BIN)/python $(FIXTURES)/open_fixtures.py . $(1); \
 	else echo "NOT RUN: the larger fixtures, because none lie in $(FIXTURES)."; fi
 endef
 
-compat: $(DEV)  ## Check compatibility with every release's stored data and interfaces
+compat: $(DEV)  ## Check that every release's stored data opens, and that the last one's programs and peers work
 	$(PYTEST) -n 2 -m "not slow" tests/compat
 	$(call check_fixtures)
 

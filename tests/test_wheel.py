@@ -57,6 +57,13 @@ FOLDERS_OF_THE_CLONE = """
 from importlib.machinery import PathFinder
 print(*filter(PathFinder.find_spec, ["cli", "ml", "tests", "docs", "setup", "solvent"]))
 """
+WITHOUT_IMPORT = """
+import sys
+from importlib.util import find_spec
+print(*[name for name in sys.modules if "solvent" in name and not name.startswith("__editable__")])
+print(*filter(find_spec, ["chain", "cli", "ml", "node", "p2p", "rpc", "runtime"]))
+"""
+"""An editable installation also has setuptools' own finder, which maps only the name ``solvent``."""
 
 
 @pytest.fixture(scope="module")
@@ -122,6 +129,10 @@ def test_the_wheel_holds_every_file_of_the_packages_and_takes_only_its_own_names
 
 def test_a_script_beside_the_clone_finds_solvent_and_its_version(python: Path, clone: Path) -> None:
     assert run_script(python, clone.parent, VERSIONS) == [solvent.__version__] * 2
+
+
+def test_a_program_that_does_not_import_solvent_gets_none_of_it(python: Path, tmp_path: Path) -> None:
+    assert run_script(python, tmp_path, WITHOUT_IMPORT) == []
 
 
 def test_no_other_folder_of_the_clone_is_on_the_path(python: Path, tmp_path: Path) -> None:

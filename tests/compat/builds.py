@@ -26,7 +26,7 @@ WAIT_SECONDS = 900
 
 @dataclass(frozen=True)
 class Build:
-    """The sources of release 0.2.0 or a later one. Their processes, and all children of those, import no others."""
+    """The sources of a release. Their processes, and all children of those, import no others."""
 
     sources: Path
 

@@ -1,7 +1,7 @@
 """Record what a release stores in ``data/RELEASE/``, and its public API unless a seal has done that.
 
-Run it as ``python -m tests.compat.record RELEASE``. The release's own node, workers and client write the data: those of
-its commit in `ALL_COMMITS`, or for a new release those of this checkout. `test_stored.py` opens the files.
+Run it as ``python -m tests.compat.record RELEASE``. This checkout's node, workers and client write the data.
+`test_stored.py` opens the files.
 """
 
 from __future__ import annotations
@@ -24,7 +24,6 @@ from solvent.runtime.parameters import TOKEN
 from tests.compat.builds import CURRENT, WORKERS, Build, are_workers_ready, wait_for, worker_arguments
 from tests.compat.surface import DATA, SURFACE_FILE
 from tests.support.chain import account, secret_key_of
-from tests.support.sealed import ALL_COMMITS, unpack_release
 
 ACCOUNTS = ("//Alice", "//Bob", "//Submitter", *WORKERS.values())
 IDLE_BLOCK_SECONDS = 5
@@ -66,9 +65,8 @@ def train(build: Build, processes: ChildProcesses, client: Client) -> list[list[
 
 
 def certify(build: Build, task_id: bytes) -> None:
-    """Write the folder ``certified``, with its training data if the release can."""
-    options = ["--include-data"] if "--include-data" in build.solvent("task", "result", "--help") else []
-    build.solvent("task", "result", f"0x{task_id.hex()}", "--folder", "certified", *options)
+    """Write the folder ``certified``, with its training data."""
+    build.solvent("task", "result", f"0x{task_id.hex()}", "--folder", "certified", "--include-data")
 
 
 def describe_head(client: Client) -> dict[str, Any]:
@@ -104,19 +102,18 @@ def save(expected: dict[str, Any], target: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description="Record a release's stored data and public API in tests/compat/data.")
-    parser.add_argument("release", help="this checkout's version, or an earlier one whose commit is known")
+    parser.add_argument("release", help="this checkout's version")
     release = parser.parse_args().release
     target = DATA / release
     if (target / "expected.json").exists():
         parser.error(f"{release} is recorded already, and a release does not change")
     with TemporaryDirectory() as folder, chdir(folder):
-        build = Build(unpack_release(release, Path(folder, "sources"))) if release in ALL_COMMITS else CURRENT
-        version = build.read_version()
+        version = CURRENT.read_version()
         if version != release:
             parser.error(f"the sources have version {version}, not {release}: set it in solvent/version.py")
-        expected = write_data(build)
+        expected = write_data(CURRENT)
         if not (target / SURFACE_FILE).exists():
-            build.python("-m", "tests.compat.surface", "--record", release)
+            CURRENT.python("-m", "tests.compat.surface", "--record", release)
         save(expected, target)
     print(f"Recorded release {release} in {target}.")
 

@@ -1,4 +1,4 @@
-"""A real release as a machine of a simulated network: its own code, in a process of its own."""
+"""The last release as a machine of a simulated network: its own code, in a process of its own."""
 
 from __future__ import annotations
 
@@ -38,8 +38,7 @@ class ReleasedNode:
 
     def __init__(self, release: Path, folder: Path, genesis: dict[str, Any], signer: SeedSigner, now: float) -> None:
         file = folder.with_suffix(".json")
-        unknown = () if (release / "solvent" / "chain").exists() else ("upgrades",)  # 0.1.0 refuses that field
-        file.write_text(json.dumps({name: value for name, value in genesis.items() if name not in unknown}))
+        file.write_text(json.dumps(genesis))
         self.process = subprocess.Popen(
             [sys.executable, str(DRIVER), str(folder), str(file), signer.seed.hex()],
             cwd=release,

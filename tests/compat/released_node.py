@@ -12,33 +12,24 @@ from typing import Any
 
 import msgpack
 
-PACKAGE = "solvent." if Path("solvent/chain").exists() else ""
-"""Release 0.1.0 had its packages at the top level."""
 SAID = ("NewBest", "NewFinalized", "Publish", "Judge", "Ask", "Punish", "FinalityBroken", "KeyInUse")
 
 
 def released(name: str) -> Any:
-    module = import_module(PACKAGE + name)
+    module = import_module(f"solvent.{name}")
     assert Path.cwd().resolve() in Path(module.__file__).resolve().parents, f"{module} is not the release's"
     return module
 
 
-def find_refusal() -> Any:
-    """The error with which the release stops at a runtime that it lacks. Release 0.1.0 has none."""
-    if not PACKAGE:
-        return ()
-    has_versions = Path("solvent/runtime/releases/versions.py").exists()
-    return released("runtime.releases.versions" if has_versions else "chain.rules").UnknownRules
-
-
 def main() -> None:
     folder, genesis, seed = sys.argv[1:]
-    with released("chain.db").Database(Path(folder)) as database:
+    with released("chain.storage.db").Database(Path(folder)) as database:
         config = released("runtime.genesis").parse_genesis(Path(genesis).read_bytes())
-        ledger = released("chain.ledger").open_ledger(database, config, is_primary=released("chain.slots").is_primary)
-        keys = released("chain.keyring").Keyring([released("node.keystore").SeedSigner(bytes.fromhex(seed))])
+        is_primary = released("chain.consensus.slots").is_primary
+        ledger = released("chain.ledger").open_ledger(database, config, is_primary=is_primary)
+        keys = released("chain.consensus.keyring").Keyring([released("node.keystore").SeedSigner(bytes.fromhex(seed))])
         node = released("chain.network_node").ChainNode(ledger, released("chain.pool").Pool(ledger.validate), keys)
-        refusal = find_refusal()
+        refusal = released("runtime.releases.versions").UnknownRules
         stopped = ""
         source, target = sys.stdin.buffer, sys.stdout.buffer
         while length := source.read(4):

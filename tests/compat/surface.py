@@ -51,7 +51,6 @@ ENCODING = (
     "solvent.chain.storage.store",
     "solvent.chain.sync.warp",
     "solvent.ml.training.bundle",
-    "solvent.ml.training.artifacts",
 )
 """Modules that bring all records with them."""
 OF_THE_MACHINE = "solvent simulate --jobs"

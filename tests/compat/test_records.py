@@ -11,15 +11,15 @@ from solvent.runtime.releases import DIGESTS
 from solvent.version import VERSION
 from tests.compat import record
 from tests.compat.surface import SURFACE_FILE, find_releases
-from tests.support.sealed import ALL_COMMITS, ROOT
+from tests.support.sealed import ALL_COMMITS, LAST_RELEASE, ROOT
 
 WITHOUT_CERTIFICATES = {"0.1.0", "0.2.0"}
 
 
-def test_every_release_has_recorded_its_api_a_chain_and_a_certified_folder() -> None:
+def test_every_release_has_recorded_a_chain_and_a_certified_folder_and_the_last_its_api() -> None:
     releases = {*ALL_COMMITS, VERSION}
     advice = "see CONTRIBUTING.md, Making a release"
-    assert set(find_releases(SURFACE_FILE)) == releases, advice
+    assert set(find_releases(SURFACE_FILE)) == {LAST_RELEASE, VERSION}, advice
     assert set(find_releases("dev.tar.xz")) == releases, advice
     assert set(find_releases("certified.tar.xz")) == releases - WITHOUT_CERTIFICATES, advice
 

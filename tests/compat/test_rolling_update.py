@@ -1,4 +1,4 @@
-"""A network of the real release 0.6.0 is updated process by process, as the upgrade guide says, during a task."""
+"""A network of the last release is updated process by process, as the upgrade guide says, during a task."""
 
 from __future__ import annotations
 
@@ -19,9 +19,8 @@ from solvent.runtime.pallets.workers import SOLVER, VERIFIER
 from solvent.version import VERSION
 from tests.compat.builds import CURRENT, WORKERS, Build, are_workers_ready, wait_for, worker_arguments
 from tests.compat.surface import DATA
-from tests.support.sealed import unpack_release
+from tests.support.sealed import LAST_RELEASE, unpack_release
 
-RELEASE = "0.6.0"
 VALIDATORS = 4
 """While one is down, finality needs the votes of all others, old and new."""
 STEPS = 50_000
@@ -83,13 +82,13 @@ def found_network(release: Build, folder: Path) -> list[Member]:
 @pytest.mark.timeout(1800)
 @pytest.mark.usefixtures("sealed_only")
 def test_finality_continues_and_a_task_in_flight_settles_with_nobody_slashed(tmp_path: Path) -> None:
-    release = Build(unpack_release(RELEASE, tmp_path / "release"))
+    release = Build(unpack_release(LAST_RELEASE, tmp_path / "release"))
     members = found_network(release, tmp_path / "net")
     full_node = members[-1]
     with ChildProcesses(tmp_path / "logs") as processes, Client(full_node.url) as client:
         network = Network(tmp_path / "net", members, processes, client)
         for member in members:
-            assert network.start_node(release, member) == RELEASE
+            assert network.start_node(release, member) == LAST_RELEASE
         for role in WORKERS:
             network.start_worker(release, role)
         wait_for(processes, lambda: are_workers_ready(client))
@@ -120,7 +119,7 @@ def test_finality_continues_and_a_task_in_flight_settles_with_nobody_slashed(tmp
         processes.stop(members[0].name, STOP_SECONDS)
         network.wait_for_finality(full_node)
         assert not list(client.items(offences.OFFENDERS))
-        assert client.read(system.RUNTIME_VERSION) == 6
+        assert client.read(system.RUNTIME_VERSION) == int(LAST_RELEASE.split(".")[1])
 
         release.solvent("task", "result", f"0x{task_id.hex()}", "--url", client.url, "--folder", tmp_path / "model")
         genesis = f"0x{client.block_hash(0).hex()}"

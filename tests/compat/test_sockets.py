@@ -1,4 +1,4 @@
-"""Today's node and the real releases on real sockets: blocks and blobs go both ways."""
+"""Today's node and the last release's on real sockets: blocks and blobs go both ways."""
 
 from __future__ import annotations
 
@@ -16,25 +16,23 @@ from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.transfers import get_small_blobs, put_tensors
 from solvent.runtime.block import slot_of
 from solvent.runtime.crypto import derive_seed
-from tests.support.sealed import COMMITS, unpack_release
+from tests.compat.builds import Build
+from tests.support.sealed import LAST_RELEASE, unpack_release
 from tests.support.waiting import until
-
-WITHOUT_BATCHES = ("0.1.0", "0.2.0", "0.4.0")
-"""The releases whose nodes serve blobs only one by one."""
 
 
 @pytest.mark.story
-@pytest.mark.thorough(except_cases=["0.2.0"])
-@pytest.mark.parametrize("name", COMMITS)
-def test_a_release_exchanges_blocks_and_blobs_with_this_node(name: str, tmp_path: Path) -> None:
-    release = unpack_release(name, tmp_path / "release")
+def test_the_last_release_exchanges_blocks_and_blobs_with_this_node(tmp_path: Path) -> None:
+    release = unpack_release(LAST_RELEASE, tmp_path / "release")
     old_rpc, new_rpc = reserve_port(), reserve_port()
-    main = "solvent.cli.main" if (release / "solvent" / "cli").exists() else "cli.main"
-    program = f"import sys; sys.path.insert(0, {str(release)!r}); import {main} as m; print(m.__file__); m.main()"
+    run = "import solvent.cli.main as m; print(m.__file__); m.main()"
+    program = f"import sys; sys.path.insert(0, {str(release)!r}); {run}"
+    genesis = tmp_path / "genesis.json"
+    genesis.write_text(Build(release).solvent("build-spec", "--chain", "local-latest"))
 
     def arguments(who: str, port: int) -> list[str]:
         places = ["--base-path", str(tmp_path / who), "--rpc-port", str(port), "--listen-addr", "/ip4/127.0.0.1/tcp/0"]
-        return ["node", "--chain", "local", f"--{who}", "--no-prometheus", *places]
+        return ["node", "--chain", str(genesis), f"--{who}", "--no-prometheus", *places]
 
     with (
         ChildProcesses(tmp_path / "logs") as processes,
@@ -54,7 +52,7 @@ def test_a_release_exchanges_blocks_and_blobs_with_this_node(name: str, tmp_path
         roots = hash_tensors(tensors)
         put_tensors(old, derive_seed("//Charlie"), tensors, roots, {})
         batch = list(get_small_blobs(old, [(root, 400) for root in roots.values()]))
-        assert len(batch) == (0 if name in WITHOUT_BATCHES else len(tensors))
+        assert len(batch) == len(tensors)
         assert all(old.get_blob(roots[tensor]) == array.tobytes() for tensor, array in tensors.items())
         authors: dict[Client, set[bytes]] = {old: set(), new: set()}
 

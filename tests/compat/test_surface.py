@@ -1,10 +1,10 @@
-"""Whatever programs could rely on in a release, they can rely on in today's Solvent."""
+"""What the last release's manual shows still works, apart from the breaks that are meant."""
 
 from __future__ import annotations
 
 import pkgutil
 import re
-import shutil
+from fnmatch import fnmatchcase
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -17,24 +17,20 @@ from tests.compat import surface as surfaces
 from tests.compat.breaks import find_breaks
 from tests.compat.public_names import find_listed, find_pallet_items
 from tests.compat.sources import read_declaration
-from tests.compat.surface import SURFACE_FILE, Surface, find_releases, load_surface, read_surface, signature
-
-MEANT: dict[str, dict[str, str]] = {}
-"""Intended breaks, by release: the name, as the test prints it, and the reason. Each costs somebody an evening."""
+from tests.compat.surface import Surface, load_surface, read_surface, signature
+from tests.support.sealed import LAST_RELEASE
 
 
-@pytest.fixture(scope="module")
-def current() -> Surface:
-    return read_surface(surfaces.released_names())
+def read_meant_breaks() -> list[str]:
+    lines = Path(__file__).with_name("meant_breaks.txt").read_text("utf-8").splitlines()
+    return [line for line in lines if line and not line.startswith("#")]
 
 
-@pytest.mark.parametrize("version", find_releases(SURFACE_FILE))
-def test_everything_released_is_still_there(version: str, current: Surface) -> None:
-    released, meant = load_surface(version), MEANT.get(version, {})
-    breaks = dict(find_breaks(released, current))
-    unmeant = [f"{name}: {met}" for name, met in breaks.items() if name not in meant]
-    assert not unmeant, f"programs for {version} break (CONTRIBUTING.md, Both promises):\n" + "\n".join(unmeant)
-    assert breaks.keys() == meant.keys(), "MEANT names breaks that there are not"
+def test_the_last_releases_surface_is_still_there() -> None:
+    released, meant = load_surface(LAST_RELEASE), read_meant_breaks()
+    breaks = dict(find_breaks(released, read_surface(released["python"])))
+    unmeant = [f"{name}: {met}" for name, met in breaks.items() if not any(fnmatchcase(name, one) for one in meant)]
+    assert not unmeant, f"programs for {LAST_RELEASE} break (CONTRIBUTING.md, Compatibility):\n" + "\n".join(unmeant)
 
 
 @pytest.mark.extended
@@ -45,7 +41,6 @@ def test_a_release_records_its_whole_surface_once(tmp_path: Path, monkeypatch: p
     recorded = load_surface("9.0.0")
     assert "clip_norm=None" in recorded["python"]["solvent:train"]
     assert {"task file setting EPOCHS", "JavaScript export Client"} <= recorded["exact"].keys()
-    assert {"module solvent.chain.storage.store", "module solvent.chain.store"} <= recorded["exact"].keys()
     with pytest.raises(SystemExit, match="2"):
         surfaces.main()
 
@@ -54,7 +49,6 @@ def test_a_release_records_its_whole_surface_once(tmp_path: Path, monkeypatch: p
 def test_the_next_release_records_new_names_only_if_they_are_listed_or_pallet_items(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    shutil.copytree(surfaces.DATA / "0.4.0", tmp_path / "0.4.0")
     monkeypatch.setattr(surfaces, "DATA", tmp_path)
     sdk, client = import_module("solvent"), import_module("solvent.client")
     monkeypatch.setattr(client.Client, "new_method", lambda self, tip=0: None, raising=False)
@@ -71,7 +65,6 @@ def test_the_next_release_records_new_names_only_if_they_are_listed_or_pallet_it
     assert "solvent:Client.new_method" in recorded
     assert "solvent.runtime.pallets.balances:NewError" in recorded
     assert not [name for name in recorded if name.endswith("new_helper")]
-    assert recorded.keys() >= load_surface("0.4.0")["python"].keys()
 
 
 @pytest.mark.parametrize(

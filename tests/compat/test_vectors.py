@@ -14,7 +14,7 @@ from solvent.runtime.releases.archives import read_archive
 from solvent.runtime.releases.versions import release_of
 from tests.compat import vectors
 from tests.compat.vectors import compute_vectors, expressions_of, find_changes, find_unpinned, load_vectors, read_inputs
-from tests.support.sealed import COMMITS, ROOT, sealing
+from tests.support.sealed import ALL_COMMITS, ROOT, sealing
 
 
 @pytest.mark.parametrize("is_compiled", [True, False], ids=["C", "Python"])
@@ -73,6 +73,6 @@ def test_recording_refuses_to_replace_a_release_or_to_contradict_one(
 
 def test_the_guide_records_new_vectors_with_every_release_that_has_a_known_commit() -> None:
     guide = (ROOT / "CONTRIBUTING.md").read_text("utf-8")
-    assert "each release and its commit from `COMMITS`" in guide
+    assert "each release that sealed a runtime, with its commit from `ALL_COMMITS`" in guide
     assert "-m tests.compat.vectors RELEASE COMMIT" in guide
-    assert COMMITS.keys() <= load_vectors().keys()
+    assert {release for release in ALL_COMMITS if release.endswith(".0")} <= load_vectors().keys()

@@ -12,7 +12,7 @@ import pytest
 from solvent.runtime.releases.versions import newest_sealed
 from solvent.version import VERSION
 from tests.deploy.machines import NODES, Machine, commands_under, require_docker, require_release_to_upgrade, wait
-from tests.support.sealed import COMMITS, unpack_release
+from tests.support.sealed import ALL_COMMITS, unpack_release
 
 GUIDE = "guides/upgrading.md"
 SUBMIT = "docker compose run --rm cli task submit examples/mnist.py --from //Submitter --seed 1 --yes"
@@ -103,7 +103,7 @@ def test_volumes_of_a_release_come_up_whole_and_can_be_upgraded(
     # The release's sources and Compose file, with today's Dockerfile so that the images share their layers.
     machine.run(f"""
         mkdir {tmp_path}/old
-        git archive {COMMITS[release]} | tar -x -C {tmp_path}/old
+        git archive {ALL_COMMITS[release]} | tar -x -C {tmp_path}/old
         cp Dockerfile {tmp_path}/old
         cd {tmp_path}/old
         sed -i -E 's/image: solvent-(node|worker)$/&:{release}/' docker-compose.yml

@@ -1,10 +1,7 @@
 """A submitter, a solver and a verifier in three homes, who share tasks through the only public node.
 
 public                  the only validator, and everybody's boot node
-submitter, solver       behind NAT, each with a node of release 0.6.1
-verifier                behind NAT, with a node of this build
-
-Nodes of 0.6.1 keep that network on an earlier runtime. So one case has only nodes of this build, on the newest runtime.
+the three homes         behind NAT, each with a node of its own
 """
 
 from __future__ import annotations
@@ -35,49 +32,36 @@ from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.releases.versions import newest_sealed
 from tests.links.world import MARKS, PORT, RPC_PORT, WORKERS, World, write_task
 from tests.support.internet import Internet
-from tests.support.sealed import unpack_release
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, *MARKS]
 
 ROUND_TRIP = 0.05
 HOMES = ("submitter", *WORKERS)
-OLD_HOMES = ("submitter", "solver")
 LARGE_BYTES, SMALL_BYTES = 200_000_000, 1_000_000
 CHEAT = "//Eve"
-RELEASE_RUNTIME = 6
-"""The newest runtime version that nodes of 0.6.1 can follow."""
 
 
 @pytest.fixture
-def old_homes() -> tuple[str, ...]:
-    """The homes whose nodes run release 0.6.1."""
-    return OLD_HOMES
-
-
-@pytest.fixture
-def world(tmp_path: Path, sealed_only: None, old_homes: tuple[str, ...]) -> Iterator[World]:
-    release = unpack_release("0.6.1", tmp_path / "release") if old_homes else None
-    runtime = RELEASE_RUNTIME if old_homes else newest_sealed()
+def world(tmp_path: Path, sealed_only: None) -> Iterator[World]:
     with Internet(tmp_path / "disk", ROUND_TRIP) as net, ChildProcesses(tmp_path / "logs") as processes:
         made = World(net, processes)
-        found_network(made, tmp_path / "staging", runtime)
+        found_network(made, tmp_path / "staging")
         for home in HOMES:
-            made.start_node(home, release=release if home in old_homes else None)
+            made.start_node(home)
         for home in HOMES:
             with made.machines[home].entered(), Client() as node:
                 made.wait(f"the {home}'s node follows the chain", node.finalized_number)
-                assert ("solvent_relay_bytes_total" in scrape()) == (home not in old_homes), "it runs the wrong release"
-                assert node.read(system.RUNTIME_VERSION) == runtime
+                assert node.read(system.RUNTIME_VERSION) == newest_sealed()
         yield made
         for child in processes.children.values():
             print(f"--- {child.name}\n{child.tail(6)}")
     shutil.rmtree(tmp_path / "disk")  # gigabytes
 
 
-def found_network(world: World, staging: Path, runtime: int) -> None:
+def found_network(world: World, staging: Path) -> None:
     validator, _ = write_network(staging, 2 * [(PORT, RPC_PORT)], parameters={"consensus": {"beacon_outputs": 3}})
-    genesis = json.loads((staging / "genesis.json").read_text("utf-8")) | {"upgrades": {str(runtime): 1}}
+    genesis = json.loads((staging / "genesis.json").read_text("utf-8")) | {"upgrades": {str(newest_sealed()): 1}}
     for name in ("public", *HOMES):
         world.machines[name] = world.net.add(name, is_behind_nat=name in HOMES)
         (world.machines[name].disk / "genesis.json").write_text(json.dumps(genesis), "utf-8")
@@ -131,7 +115,6 @@ def list_events(chain: Client) -> set[str]:
     }
 
 
-@pytest.mark.parametrize("old_homes", [OLD_HOMES, ()], ids=["mixed-releases", "newest-runtime"])
 def test_three_homes_settle_a_large_public_task_and_a_private_one_without_a_demand(world: World) -> None:
     with world.machines["public"].entered(), Client() as chain:
         for role, suri in WORKERS.items():

@@ -54,11 +54,9 @@ class World:
         self.genesis = str(net.disk / "genesis.json")
         self.bootnodes: list[str] = []
 
-    def start(self, machine: str, name: str, *arguments: str, release: Path | None = None) -> None:
-        """Start a command of this build, or of an unpacked ``release``."""
-        sources = ["env", f"PYTHONPATH={release}"] if release else []
+    def start(self, machine: str, name: str, *arguments: str) -> None:
         with self.machines[machine].entered() as inside:
-            self.processes.start(name, *arguments, inside=[*inside, *sources])
+            self.processes.start(name, *arguments, inside=inside)
 
     def run(self, machine: str, *arguments: str) -> Any:
         """Run a command to its end, and return its JSON."""
@@ -77,9 +75,9 @@ class World:
     def note(self, what: str) -> None:
         print(f"{time.monotonic() - self._began:5.0f} s  {what}", flush=True)
 
-    def start_node(self, machine: str, *options: str, release: Path | None = None) -> None:
+    def start_node(self, machine: str, *options: str) -> None:
         places = ("--chain", self.genesis, "--base-path", str(self.net.disk / machine))
-        self.start(machine, f"{machine}-node", "node", *places, *self.bootnodes, *options, release=release)
+        self.start(machine, f"{machine}-node", "node", *places, *self.bootnodes, *options)
 
     def url_of(self, *machines: str) -> str:
         return ",".join(f"http://{self.machines[name].address}:{RPC_PORT}" for name in machines)

@@ -23,13 +23,13 @@ from solvent.runtime.releases import DIGESTS, DRAFT_VARIABLE, archives
 from solvent.runtime.releases.archives import DamagedRuntime, import_sealed, load_bytecode, read_archive
 from solvent.runtime.releases.versions import as_of, draft_version, newest_sealed, next_version, release_of
 from tests.runtime.market.market import Market, submission
-from tests.support.sealed import COMMITS, ROOT, sealing, unpack_release
+from tests.support.sealed import ALL_COMMITS, ROOT, sealing, unpack_release
 
 GENESIS_FILES = (ROOT / "genesis.json", *sorted((ROOT / "tests/compat/data").glob("*/genesis-*.json")))
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("release", COMMITS)
+@pytest.mark.parametrize("release", [release for release in ALL_COMMITS if release.endswith(".0")])
 def test_an_archive_holds_what_was_released(release: str, tmp_path: Path) -> None:
     version = int(release.split(".")[1])
     sources = unpack_release(release, tmp_path / "release", "runtime") / "runtime"

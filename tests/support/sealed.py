@@ -15,9 +15,18 @@ from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 
 ROOT = Path(__file__).resolve().parents[2]
-COMMITS = {"0.1.0": "46e6386", "0.2.0": "96a1637", "0.4.0": "194f409", "0.5.0": "a011290", "0.6.0": "d5a0c8d"}
-"""The releases whose runtime is older than this build's."""
-ALL_COMMITS = COMMITS | {"0.6.1": "1263199"}
+ALL_COMMITS = {
+    "0.1.0": "46e6386",
+    "0.2.0": "96a1637",
+    "0.4.0": "194f409",
+    "0.5.0": "a011290",
+    "0.6.0": "d5a0c8d",
+    "0.6.1": "1263199",
+    "0.7.0": "f723c05",
+}
+"""Every release, oldest first. What any of them stored must open."""
+LAST_RELEASE = list(ALL_COMMITS)[-1]
+"""The only release whose programs, nodes and workers must work with this build."""
 
 
 def unpack_release(name: str, folder: Path, *paths: str) -> Path:
