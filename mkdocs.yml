@@ -97,6 +97,7 @@ nav:
       - docs/reference/benchmarks.md
       - Changelog:
           - CHANGELOG.md
+          - docs/changelog/0.7.0.md
           - docs/changelog/0.6.1.md
           - docs/changelog/0.6.0.md
           - docs/changelog/0.5.0.md

@@ -143,7 +143,7 @@ def test_one_command_seals_the_draft_and_users_then_get_it(tmp_path: Path) -> No
     shutil.copytree(ROOT, copy, symlinks=True, ignore=shutil.ignore_patterns(".*", "build", "dist", "demo-output"))
     for path, pattern, line in (
         ("runtime/pallets/system.py", r"(?m)^RULES_VERSION = \d+", f"RULES_VERSION = {version}"),
-        ("CHANGELOG.md", r"(?m)^## ", "## Unreleased\n\n## "),
+        ("CHANGELOG.md", r"(?m)^## .*", "## Unreleased"),
     ):
         (copy / path).write_text(re.sub(pattern, line, (copy / path).read_text(), count=1))
     environment = os.environ | {"PYTHONPATH": str(copy), "XDG_CACHE_HOME": str(tmp_path), DRAFT_VARIABLE: ""}
