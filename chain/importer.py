@@ -14,6 +14,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
+from cachetools import FIFOCache
+
 from solvent.chain.consensus.slots import SlotClock, slot_of_header, verify_slot
 from solvent.chain.effects import Effect, Punish
 from solvent.chain.execution import Execution
@@ -128,9 +130,9 @@ class Importer:
         self._children: dict[bytes, list[bytes]] = {}
         """Unknown or unfinished parent -> the waiting blocks on top of it."""
         self._waiting_bytes = 0
-        self._bad: dict[bytes, None] = {}
-        self._authored: dict[tuple[int, bytes], Header] = {}
-        self._promised: dict[bytes, None] = {}
+        self._bad: FIFOCache[bytes, None] = FIFOCache(self.limits.bad)
+        self._authored: FIFOCache[tuple[int, bytes], Header] = FIFOCache(self.limits.authors)
+        self._promised: FIFOCache[bytes, None] = FIFOCache(self.limits.promised)
         """Blocks that a verified justification makes final once they are imported."""
         self._current: tuple[Arrival, Execution] | None = None
         self._busy_since = float("inf")
@@ -228,8 +230,6 @@ class Importer:
             hash_ = self._waiting[hash_].header.parent
             has_grown = has_grown or hash_ not in self._promised
             self._promised[hash_] = None
-        while len(self._promised) > self.limits.promised:
-            del self._promised[next(iter(self._promised))]
         return self._reroute_waiting(now) if has_grown else []
 
     def on_time(self, now: float) -> list[ImportEffect]:
@@ -238,7 +238,9 @@ class Importer:
 
     def on_finalized(self, now: float) -> list[ImportEffect]:
         """Handle new finality: release held blocks, and drop blocks on abandoned forks."""
-        self._promised = {hash_: None for hash_ in self._promised if self._ledger.header(hash_) is None}
+        for hash_ in list(self._promised):
+            if self._ledger.header(hash_) is not None:
+                del self._promised[hash_]
         stale = [
             arrival for arrival in self._waiting.values() if arrival.header.number <= self._ledger.finalized_number
         ]
@@ -364,8 +366,6 @@ class Importer:
         rejected = [arrival]
         while rejected:
             bad = rejected.pop()
-            if len(self._bad) >= self.limits.bad:
-                del self._bad[next(iter(self._bad))]
             self._bad[bad.hash] = None
             why = reason if bad is arrival else "it descends from an invalid block"
             effects.append(Punish(bad.peer, INVALID_POINTS, f"block {bad.header.number}: {why}"))
@@ -379,8 +379,6 @@ class Importer:
         known = self._authored.setdefault(key, header)
         if known != header:
             yield Equivocation(known, header)
-        if len(self._authored) > self.limits.authors:
-            del self._authored[next(iter(self._authored))]
 
     # --- the waiting set
 

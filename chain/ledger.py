@@ -13,6 +13,8 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
+from cachetools import FIFOCache
+
 from solvent.chain.consensus.fork_choice import Rank
 from solvent.chain.effects import Commit, Effect, NewBest, NewFinalized, ReportDefect
 from solvent.chain.rules import Upgrades, resolve_schedule, rules_of_block
@@ -93,7 +95,7 @@ class Ledger:
         self.head, self.head_number = finalized.hash, finalized.number
         self.verified = VerifiedSignatures()
         self._layers: dict[bytes, Layer] = {}
-        self._headers: dict[bytes, Header] = {}
+        self._headers: FIFOCache[bytes, Header] = FIFOCache(1024)
         self._is_primary = is_primary
         self._primaries: dict[bytes, int] = {self.finalized: 0}
         """For each layer, the primary blocks from some finalized block up to it."""
@@ -143,8 +145,6 @@ class Ledger:
             known = self.store.header(hash_)
             if known is None or known.number > self.finalized_number:
                 return None  # of one that was only proved to be final the parent may be missing
-            if len(self._headers) >= 1024:
-                del self._headers[next(iter(self._headers))]
             self._headers[hash_] = known
         return known
 

@@ -25,6 +25,8 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from math import inf
 
+from cachetools import FIFOCache
+
 from solvent.runtime.block import Extrinsic, decode_extrinsic, extrinsic_hash
 from solvent.runtime.errors import InvalidExtrinsic, SolventError
 from solvent.runtime.parameters import DEV
@@ -128,7 +130,7 @@ class Pool:
         self._requirers: dict[bytes, dict[bytes, PoolEntry]] = {}
         """Tag -> the extrinsics that require it, by hash; so that no step looks through the whole pool."""
         self._sender_counts: dict[bytes, int] = {}
-        self._banned: dict[bytes, float] = {}
+        self._banned: FIFOCache[bytes, float] = FIFOCache(self.limits.ban_count)
         self._local: dict[bytes, bytes] = {}
         """Hash -> sender key, for the extrinsics of this node's own users: all that wait, and the latest others."""
         self._bytes = 0
@@ -374,10 +376,6 @@ class Pool:
 
     def ban(self, hash_: bytes, now: float) -> None:
         """Ban an extrinsic temporarily."""
-        if len(self._banned) >= self.limits.ban_count:
-            self._banned = {other: until for other, until in self._banned.items() if until > now}
-        while len(self._banned) >= self.limits.ban_count:
-            del self._banned[next(iter(self._banned))]
         self._banned[hash_] = now + self.limits.ban_seconds
 
     def reclassify(self, entry: PoolEntry, validity: Validity) -> None:

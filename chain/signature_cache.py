@@ -7,6 +7,8 @@ is remembered under the hash of the bytes is that hash: on a fork where the era 
 
 from __future__ import annotations
 
+from cachetools import FIFOCache
+
 from solvent.runtime.block import Era, Extrinsic, decode_extrinsic, extrinsic_hash
 from solvent.runtime.errors import InvalidExtrinsic
 from solvent.runtime.state import State
@@ -20,8 +22,7 @@ class VerifiedSignatures:
     """A bounded cache of verified signatures that evicts the oldest first. Mutable."""
 
     def __init__(self, limit: int = MAX_REMEMBERED) -> None:
-        self._limit = limit
-        self._known: dict[bytes, tuple[Era, bytes]] = {}
+        self._known: FIFOCache[bytes, tuple[Era, bytes]] = FIFOCache(limit)
 
     def __len__(self) -> int:
         return len(self._known)
@@ -31,11 +32,7 @@ class VerifiedSignatures:
         item = decode_extrinsic(raw)
         if not isinstance(item, Extrinsic):
             return
-        hash_ = extrinsic_hash(raw)
-        self._known.pop(hash_, None)
-        self._known[hash_] = (item.era, birth_hash(state, number, parent_hash, item.era))
-        if len(self._known) > self._limit:
-            del self._known[next(iter(self._known))]
+        self._known[extrinsic_hash(raw)] = (item.era, birth_hash(state, number, parent_hash, item.era))
 
     def knows(self, raw: bytes, state: State, number: int, parent_hash: bytes) -> bool:
         """Return whether the same bytes were verified against the same birth block."""

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any
 
 import trio
+from cachetools import FIFOCache
 
 from solvent.chain.consensus.finality import FinalityBroken
 from solvent.chain.consensus.keyring import KeyInUse, Keyring
@@ -152,7 +153,7 @@ class NetworkNode(BaseNode):
         """Gets the sync progress every few seconds."""
         self._sync_watch = SyncWatch(self.chain)
         self._upgrade_reminder = UpgradeReminder(self.ledger)
-        self._unjudged: dict[bytes, Incoming] = {}
+        self._unjudged: FIFOCache[bytes, Incoming] = FIFOCache(MAX_UNJUDGED)
         self._nursery: trio.Nursery | None = None
         self._is_warned = False
         self._next_warning = 0.0
@@ -384,8 +385,6 @@ class NetworkNode(BaseNode):
                 case PeerDisconnected(id):
                     self._dispatch(self.chain.on_peer_disconnected(id, now))
                 case Incoming(id, topic, data, source):
-                    if len(self._unjudged) >= MAX_UNJUDGED:
-                        del self._unjudged[next(iter(self._unjudged))]
                     self._unjudged[id] = event
                     self._dispatch(self.chain.on_gossip(topic, data, source, id, now))
             await trio.lowlevel.checkpoint()

@@ -11,6 +11,8 @@ import logging
 from collections.abc import Collection
 from typing import Any
 
+from cachetools import FIFOCache
+
 from solvent.chain.ledger import Ledger
 from solvent.chain.network.messages import MAX_SCHEDULED, ScheduledUpgrade, UpgradeSchedule
 from solvent.chain.rules import resolve_schedule
@@ -32,7 +34,7 @@ class ScheduleWatch:
     def __init__(self, ledger: Ledger, genesis: dict[str, Any]) -> None:
         self._ledger = ledger
         self._heights = resolve_schedule(build_genesis(genesis), planned_upgrades(genesis))
-        self._differing: dict[str, UpgradeSchedule] = {}
+        self._differing: FIFOCache[str, UpgradeSchedule] = FIFOCache(MAX_REMEMBERED)
         self._next_warning = 0.0
 
     def build_schedule(self) -> UpgradeSchedule:
@@ -52,14 +54,12 @@ class ScheduleWatch:
         own = self.build_schedule()
         if _misses_an_upgrade(own, schedule) or _misses_an_upgrade(schedule, own):
             self._differing[peer] = schedule
-        if len(self._differing) > MAX_REMEMBERED:
-            del self._differing[next(iter(self._differing))]
 
     def describe_difference(self) -> str:
         """Describe the latest peer that has reported another schedule; empty if there is none."""
         if not self._differing:
             return ""
-        peer, schedule = next(reversed(self._differing.items()))
+        peer, schedule = list(self._differing.items())[-1]
         others = f" (as did {len(self._differing) - 1} more)" if len(self._differing) > 1 else ""
         return (
             f"peer {peer} has reported another schedule of runtime upgrades{others}: it has "
@@ -75,7 +75,9 @@ class ScheduleWatch:
             return
         self._next_warning = now + WARNING_SECONDS
         logger.warning("%s", self.describe_difference())
-        self._differing = {peer: schedule for peer, schedule in self._differing.items() if peer in connected}
+        for peer in list(self._differing):
+            if peer not in connected:
+                del self._differing[peer]
 
 
 def _misses_an_upgrade(schedule: UpgradeSchedule, other: UpgradeSchedule) -> bool:

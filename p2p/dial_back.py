@@ -6,10 +6,10 @@ handshake. It therefore cannot be used to probe third parties.
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from typing import Annotated
 
 import trio
+from cachetools import FIFOCache
 
 from solvent.p2p.base_host import BaseHost
 from solvent.p2p.interface import Host, PeerId, RequestRefused
@@ -32,7 +32,7 @@ class DialBack:
 
     def __init__(self, host: BaseHost) -> None:
         self._host = host
-        self._answered: OrderedDict[str, float] = OrderedDict()
+        self._answered: FIFOCache[str, float] = FIFOCache(_REMEMBERED)
         host.serve(PROTOCOL, self._answer)
 
     async def _answer(self, peer: PeerId, question: bytes) -> bytes:
@@ -44,9 +44,6 @@ class DialBack:
         if not address or now < self._answered.get(address, 0.0) + AGAIN_SECONDS:
             raise RequestRefused("rate limit exceeded; retry later")
         self._answered[address] = now
-        self._answered.move_to_end(address)
-        while len(self._answered) > _REMEMBERED:
-            self._answered.popitem(last=False)
         return encode(await is_libp2p_node(address, port))
 
 

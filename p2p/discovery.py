@@ -7,10 +7,10 @@ and the address book's own limits keep one peer from filling it.
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from typing import Annotated
 
 import trio
+from cachetools import FIFOCache
 
 from solvent.p2p.addresses import AddressBook, address_scope
 from solvent.p2p.base_host import BaseHost
@@ -37,7 +37,7 @@ class PeerExchange:
 
     def __init__(self, host: BaseHost, book: AddressBook) -> None:
         self._host, self._book = host, book
-        self._answered: OrderedDict[PeerId, float] = OrderedDict()
+        self._answered: FIFOCache[PeerId, float] = FIFOCache(_REMEMBERED)
         host.serve(PROTOCOL, self._answer)
 
     async def _answer(self, peer: PeerId, question: bytes) -> bytes:
@@ -45,9 +45,6 @@ class PeerExchange:
         if question or now < self._answered.get(peer, 0.0) + ANSWER_SECONDS:
             raise RequestRefused("rate limit exceeded; retry later")
         self._answered[peer] = now
-        self._answered.move_to_end(peer)
-        while len(self._answered) > _REMEMBERED:
-            self._answered.popitem(last=False)
         address = self._host.address_of(peer)
         return encode(tuple(self._book.sample(MAX_ADDRESSES, address_scope(address) if address else 0)))
 

@@ -10,11 +10,12 @@ floods accepted messages to its neighbours, and matches answers to requests. Bot
 from __future__ import annotations
 
 import heapq
-from collections import OrderedDict
 from collections.abc import Iterable
 from dataclasses import dataclass
 from hashlib import blake2b
 from random import Random
+
+from cachetools import FIFOCache
 
 from solvent.p2p.interface import Incoming, Peer, PeerConnected, PeerDisconnected, PeerId, Verdict
 
@@ -183,7 +184,7 @@ class MemoryNode:
 
     def __init__(self, network: MemoryNetwork, name: PeerId, topics: tuple[str, ...]) -> None:
         self.network, self.id, self.topics = network, name, topics
-        self._seen: OrderedDict[bytes, None] = OrderedDict()
+        self._seen: FIFOCache[bytes, None] = FIFOCache(_SEEN_COUNT)
         self._pending: dict[bytes, tuple[Incoming, list[PeerId]]] = {}
         self._ticket = 0
 
@@ -247,8 +248,6 @@ class MemoryNode:
         if name in self._seen:
             return False
         self._seen[name] = None
-        while len(self._seen) > _SEEN_COUNT:
-            self._seen.popitem(last=False)
         return True
 
 

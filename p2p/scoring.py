@@ -8,8 +8,9 @@ A *score* is the sum of points reported about a peer; it halves every `HALF_LIFE
 from __future__ import annotations
 
 import logging
-from collections import OrderedDict
 from dataclasses import dataclass, field
+
+from cachetools import FIFOCache
 
 from solvent.p2p.interface import PeerId
 
@@ -42,14 +43,12 @@ class Scores:
     """The scores and bans of one node. Mutable, bounded."""
 
     def __init__(self) -> None:
-        self._peers: OrderedDict[PeerId, _Record] = OrderedDict()
-        self._addresses: OrderedDict[str, _AddressRecord] = OrderedDict()
+        self._peers: FIFOCache[PeerId, _Record] = FIFOCache(MAX_PEERS)
+        self._addresses: FIFOCache[str, _AddressRecord] = FIFOCache(MAX_PEERS)
 
     def _record(self, peer: PeerId, now: int) -> _Record:
-        record = self._peers.setdefault(peer, _Record(updated=now))
-        self._peers.move_to_end(peer)
-        while len(self._peers) > MAX_PEERS:
-            self._peers.popitem(last=False)
+        record = self._peers.get(peer) or _Record(updated=now)
+        self._peers[peer] = record  # now the last to be evicted
         halvings, rest = divmod(max(0, now - record.updated), HALF_LIFE)
         if halvings:
             sign = -1 if record.score < 0 else 1
@@ -78,10 +77,8 @@ class Scores:
         record.score = 0
         if not address:
             return
-        entry = self._addresses.setdefault(address, _AddressRecord())
-        self._addresses.move_to_end(address)
-        while len(self._addresses) > MAX_PEERS:
-            self._addresses.popitem(last=False)
+        entry = self._addresses.get(address) or _AddressRecord()
+        self._addresses[address] = entry  # now the last to be evicted
         entry.ids.add(peer)
         if len(entry.ids) >= IDS_PER_ADDRESS:
             entry.banned_until = max(entry.banned_until, now + duration)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, TypeVar, cast
 
 import msgspec
+from cachetools import FIFOCache
 
 T = TypeVar("T")
 _encoder = msgspec.json.Encoder()
@@ -35,14 +36,11 @@ class EncodedOnce:
     """A cache of encoded objects, by identity and not equality. Mutable; holds ``size`` objects."""
 
     def __init__(self, size: int = 64) -> None:
-        self._size = size
-        self._known: dict[int, tuple[Any, bytes]] = {}
+        self._known: FIFOCache[int, tuple[Any, bytes]] = FIFOCache(size)
         """id -> the value, which keeps its id from being given to another, and its JSON."""
 
     def encode(self, value: Any) -> bytes:
         known = self._known.get(id(value))
         if known is None:
-            if len(self._known) == self._size:
-                del self._known[next(iter(self._known))]
             known = self._known[id(value)] = (value, encode_json(value))
         return known[1]

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from cachetools import FIFOCache
+
 from solvent.chain.consensus.keyring import KeyInUse, Keyring
 from solvent.chain.consensus.slots import SlotClock
 from solvent.chain.consensus.vote_memory import VoteMemory, forget_before, signed_in
@@ -85,7 +87,7 @@ class Finality:
         self._ledger, self._clock, self._keys, self._gossip = ledger, clock, keys, gossip_seconds
         self._is_silent = is_silent
         self._tree = LedgerTree(ledger)
-        self._relayed: dict[bytes, int] = {}
+        self._relayed: FIFOCache[bytes, int] = FIFOCache(MAX_RELAYED)
         """Hashes of messages that were valid -> the slot of the last repetition that was relayed."""
         self.set_id = -1
         self._start()
@@ -183,10 +185,7 @@ class Finality:
         is_timely = abs(message.slot - self._clock.slot_at(now)) <= REPEAT_SLOTS
         if not (is_new or (before >= 0 and is_timely and message.slot > before and not is_past)):
             return False
-        self._relayed.pop(hash_, None)
         self._relayed[hash_] = message.slot
-        if len(self._relayed) > MAX_RELAYED:
-            del self._relayed[next(iter(self._relayed))]
         return True
 
     def on_justification(self, data: bytes, peer: str, now: float) -> list[FinalityEffect]:

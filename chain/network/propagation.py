@@ -9,10 +9,11 @@ twice.
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Collection
 from itertools import islice
 from typing import Any
+
+from cachetools import FIFOCache
 
 from solvent.chain.effects import Effect, Publish, Punish
 from solvent.chain.ledger import Ledger
@@ -56,7 +57,7 @@ class Propagation:
         """Until then extrinsics wait; one that comes later leaves at once."""
         self._next_ask = 0.0
         self._turn = 0
-        self._answered: OrderedDict[str, float] = OrderedDict()
+        self._answered: FIFOCache[str, float] = FIFOCache(_REMEMBERED)
         """Peer -> when it is answered again."""
 
     def wake_at(self) -> float:
@@ -129,11 +130,5 @@ class Propagation:
                 if items and (room < 0 or len(items) == MAX_BATCH):
                     break
                 items.append(entry.raw)
-        self._remember(peer, now if len(items) == MAX_BATCH else now + ANSWER_SECONDS)
+        self._answered[peer] = now if len(items) == MAX_BATCH else now + ANSWER_SECONDS
         return encode_message(PoolResponse(tuple(items)))
-
-    def _remember(self, peer: str, until: float) -> None:
-        self._answered[peer] = until
-        self._answered.move_to_end(peer)
-        while len(self._answered) > _REMEMBERED:
-            self._answered.popitem(last=False)

@@ -8,10 +8,10 @@ push, and a node stores only what its own users ask for, or a validator whose se
 from __future__ import annotations
 
 import logging
-from collections import OrderedDict
 from collections.abc import AsyncGenerator
 
 import trio
+from cachetools import FIFOCache
 
 from solvent.node.blobs.errors import BlobBusy, BlobMissing
 from solvent.node.blobs.fetch import IDLE_SECONDS, Fetch, Streams
@@ -74,7 +74,7 @@ class BlobExchange:
         self._server = BlobServer(host, store)
         self._fetches: dict[bytes, Fetch] = {}
         self._streams = Streams()
-        self._missing: OrderedDict[bytes, float] = OrderedDict()
+        self._missing: FIFOCache[bytes, float] = FIFOCache(_MAX_MISSING)
         self._nursery: trio.Nursery | None = None
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -127,6 +127,3 @@ class BlobExchange:
         if fetch.is_missing:
             self._store.wanted.note(fetch.root)
             self._missing[fetch.root] = trio.current_time() + MISSING_SECONDS
-            self._missing.move_to_end(fetch.root)
-            while len(self._missing) > _MAX_MISSING:
-                self._missing.popitem(last=False)

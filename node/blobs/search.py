@@ -10,13 +10,13 @@ window by the time of the answer, measures the round trip of both links.
 from __future__ import annotations
 
 import logging
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 import trio
+from cachetools import FIFOCache
 
 from solvent.chain.network.messages import MalformedMessage
 from solvent.node.blobs.fetch import ASK_SECONDS, BAD_UNIT_POINTS, ask_size
@@ -41,8 +41,6 @@ QUESTIONS_PER_PEER = 4
 _REMEMBERED = 1024
 
 logger = logging.getLogger("solvent.blobs")
-K = TypeVar("K")
-V = TypeVar("V")
 Prove = Callable[[PeerId, PeerId, bytes, int], Awaitable[None]]
 """Takes a requester, a peer, a root and a size. Raises `NetworkError` or `MalformedMessage` unless the peer proves the
 size."""
@@ -93,8 +91,8 @@ class HolderSearch:
         self._host = host
         self._nursery = nursery
         self._prove = prove
-        self._routes: OrderedDict[bytes, Route] = OrderedDict()
-        self._last_holder: OrderedDict[PeerId, PeerId] = OrderedDict()
+        self._routes: FIFOCache[bytes, Route] = FIFOCache(_REMEMBERED)
+        self._last_holder: FIFOCache[PeerId, PeerId] = FIFOCache(_REMEMBERED)
         """By requester. A model is many blobs of one holder, and one question for each is cheaper than a search."""
         self._late: set[PeerId] = set()
         """Peers whose last answer came too late. They are asked but not awaited, or one would delay every miss."""
@@ -197,19 +195,11 @@ class HolderSearch:
         connected = self._get_connected()
         route.holders = (route.holders | {peer}) & connected
         route.unreliable &= connected
-        _remember(self._routes, search.root, route)
+        self._routes[search.root] = route
         search.route = route
         if peer not in route.unreliable and not search.has_reliable_holder:
             search.has_reliable_holder = True
-            _remember(self._last_holder, search.requester, peer)
+            self._last_holder[search.requester] = peer
 
     def _get_connected(self) -> set[PeerId]:
         return {peer.id for peer in self._host.peers()}
-
-
-def _remember(recent: OrderedDict[K, V], key: K, value: V) -> None:
-    """Store a value, and drop the one that was stored longest ago if there are too many."""
-    recent[key] = value
-    recent.move_to_end(key)
-    if len(recent) > _REMEMBERED:
-        recent.popitem(last=False)

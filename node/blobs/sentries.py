@@ -15,6 +15,7 @@ from collections.abc import Collection
 from typing import Literal
 
 import trio
+from cachetools import FIFOCache
 
 from solvent.chain.network.messages import (
     BLOB_RELAY,
@@ -47,7 +48,7 @@ class BlobRelay:
         self._host = host
         self._exchange = exchange
         self._reserved = reserved
-        self._fetches: dict[tuple[PeerId, bytes], Fetch] = {}
+        self._fetches: FIFOCache[tuple[PeerId, bytes], Fetch] = FIFOCache(_MAX_TRACKED_FETCHES)
         """The fetches whose end a peer has yet to hear of, oldest first."""
         host.serve(f"/{BLOB_RELAY}", self._answer)
 
@@ -75,8 +76,6 @@ class BlobRelay:
         if fetch is None:
             return "stored"
         self._fetches[peer, root] = fetch
-        if len(self._fetches) > _MAX_TRACKED_FETCHES:
-            del self._fetches[next(iter(self._fetches))]
         return "fetching"
 
 

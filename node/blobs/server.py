@@ -7,12 +7,13 @@ hashed before it is sent, so that disk corruption loses the blob but does not lo
 from __future__ import annotations
 
 import logging
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import NoReturn, Protocol
 
 import trio
+from cachetools import LRUCache
 
 from solvent.chain.network.messages import (
     BLOB_SIZE,
@@ -51,16 +52,14 @@ class BandwidthLimits:
 
     def __init__(self, per_second: int = BYTES_PER_SECOND, burst: int = BURST_BYTES) -> None:
         self._per_second, self._burst = per_second, burst
-        self._spent: OrderedDict[PeerId, tuple[float, float]] = OrderedDict()
+        self._spent: LRUCache[PeerId, tuple[float, float]] = LRUCache(1024)
         """Peer -> the amount beyond its due, and when that was."""
 
     def wait_for(self, peer: PeerId, size: int, now: float) -> float:
         """Count an amount of ``size``; return how many seconds the peer has to wait for it."""
-        debt, since = self._spent.pop(peer, (0.0, now))
+        debt, since = self._spent.get(peer, (0.0, now))
         debt = max(0.0, debt - (now - since) * self._per_second) + size
         self._spent[peer] = (debt, now)
-        while len(self._spent) > 1024:
-            self._spent.popitem(last=False)
         return max(0.0, debt - self._burst) / self._per_second
 
 
@@ -76,7 +75,7 @@ class BlobServer:
 
     def __init__(self, host: Host, store: BlobStore) -> None:
         self._host, self._store = host, store
-        self._trees: OrderedDict[bytes, Tree] = OrderedDict()
+        self._trees: LRUCache[bytes, Tree] = LRUCache(_TREES)
         self._open: Counter[PeerId] = Counter()
         self._allowances = BandwidthLimits()
         self.relay: Forwarder | None = None
@@ -137,16 +136,14 @@ class BlobServer:
 
     async def _tree(self, root: bytes) -> Tree:
         """Return the top of a blob's tree, from memory, from its file, or computed from the blob."""
-        tree = self._trees.pop(root, None)
+        tree = self._trees.get(root)
         if tree is None:
             tree = unit_tree(self._store.unit_roots(root) or [])
             if tree.root != root:
                 tree = unit_tree(await self._index(root))
             if tree.root != root:
                 self._drop_damaged(root)
-        self._trees[root] = tree
-        while len(self._trees) > _TREES:
-            self._trees.popitem(last=False)
+            self._trees[root] = tree
         return tree
 
     async def _index(self, root: bytes) -> list[bytes]:

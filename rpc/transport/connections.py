@@ -17,6 +17,7 @@ from contextlib import contextmanager, suppress
 from http import HTTPStatus
 
 import trio
+from cachetools import LRUCache
 from starlette.responses import PlainTextResponse, Response
 
 from solvent.rpc.transport.forwarding import is_trusted
@@ -176,7 +177,7 @@ class ConnectionLimiter:
         self.answered: dict[tuple[str, bool], int] = {}
         """(method, whether with an error) -> how often; bounded, because unknown methods count as one."""
         self.sessions = 0
-        self._allowances: dict[str, tuple[float, float]] = {}
+        self._allowances: LRUCache[str, tuple[float, float]] = LRUCache(MAX_RATES)
 
     def admit(self, stream: GuardedStream) -> str:
         """Count a new connection and return "", or return why it may not stay."""
@@ -222,11 +223,9 @@ class ConnectionLimiter:
         """Return whether a call's address has not used up its minute."""
         if self.limits.rate is None:
             return True
-        left, since = self._allowances.pop(address, (float(self.limits.rate), now))
+        left, since = self._allowances.get(address, (float(self.limits.rate), now))
         left = min(left + (now - since) * self.limits.rate / 60, float(self.limits.rate))
         self._allowances[address] = (max(left - 1, 0.0), now)
-        if len(self._allowances) > MAX_RATES:
-            del self._allowances[next(iter(self._allowances))]
         return left >= 1
 
     def count(self, method: str, is_error: bool) -> None:

@@ -15,6 +15,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
+from cachetools import FIFOCache
+
 from solvent.rpc.errors import RATE_LIMITED, RpcError
 
 
@@ -39,7 +41,7 @@ class DryRunLimiter:
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._everybody = float("-inf")
-        self._addresses: dict[str, float] = {}
+        self._addresses: FIFOCache[str, float] = FIFOCache(MAX_ADDRESSES)
         """The moment at which nothing is left of a share: before that there are debts, after it savings."""
 
     @contextmanager
@@ -54,7 +56,7 @@ class DryRunLimiter:
         finally:
             taken = self._clock() - began
             self._everybody = _charge(EVERYBODY, self._everybody, began, taken)
-            _remember(self._addresses, address, _charge(ONE, own, began, taken))
+            self._addresses[address] = _charge(ONE, own, began, taken)
 
 
 class Validations:
@@ -62,7 +64,7 @@ class Validations:
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._addresses: dict[str, float] = {}
+        self._addresses: FIFOCache[str, float] = FIFOCache(MAX_ADDRESSES)
 
     @contextmanager
     def spend(self, address: str, method: str) -> Iterator[None]:
@@ -84,15 +86,7 @@ class Validations:
             is_accepted = method in SUBMISSIONS
         finally:
             if not is_accepted:
-                _remember(self._addresses, address, _charge(VALIDATING, own, began, self._clock() - began))
-
-
-def _remember(addresses: dict[str, float], address: str, empty: float) -> None:
-    """Store an address's budget, and forget the one that has been idle longest if there are too many."""
-    addresses.pop(address, None)
-    addresses[address] = empty
-    if len(addresses) > MAX_ADDRESSES:
-        del addresses[next(iter(addresses))]
+                self._addresses[address] = _charge(VALIDATING, own, began, self._clock() - began)
 
 
 def _charge(share: TimeBudget, empty: float, now: float, seconds: float) -> float:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from functools import lru_cache
 from typing import NamedTuple
+
+from cachetools import LRUCache
 
 from solvent.rpc.answers.tasks import InputJson, NodeJson, ProgramFiguresJson, ProgramJson
 from solvent.rpc.errors import InvalidParameter
@@ -29,8 +30,8 @@ class Outline(NamedTuple):
     is_deep: bool
 
 
-_outlines: OrderedDict[bytes, Outline] = OrderedDict()
-"""By root, the least recently used first. Clients poll a task, and rendering thousands of tensors takes time."""
+_outlines: LRUCache[bytes, Outline] = LRUCache(MAX_OUTLINES)
+"""By root. Clients poll a task, and rendering thousands of tensors takes time."""
 
 
 def find_outline(state: State, root: bytes) -> Outline | None:
@@ -41,9 +42,6 @@ def find_outline(state: State, root: bytes) -> Outline | None:
         program = tasks.find_program(state, root)
         assert program is not None
         _outlines[root] = _build_outline(program)
-        if len(_outlines) > MAX_OUTLINES:
-            _outlines.popitem(last=False)
-    _outlines.move_to_end(root)
     return _outlines[root]
 
 

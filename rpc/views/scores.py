@@ -11,13 +11,13 @@ import logging
 import math
 import re
 import sys
-from collections import OrderedDict
 from contextlib import aclosing
 from subprocess import CalledProcessError
 from tempfile import NamedTemporaryFile
 from typing import NamedTuple
 
 import trio
+from cachetools import FIFOCache
 
 from solvent.formats.evaluation_format import is_evaluation
 from solvent.formats.state_files import MAX_MANIFEST_BYTES, PARTIAL_PREFIX, Manifest
@@ -60,7 +60,7 @@ class Scores:
 
     def __init__(self, node: NodeView) -> None:
         self._node = node
-        self._cached: OrderedDict[SettledState, CachedScore] = OrderedDict()
+        self._cached: FIFOCache[SettledState, CachedScore] = FIFOCache(MAX_CACHED)
         self._waiting: list[SettledState] = []
         self._wake = trio.Event()
 
@@ -101,8 +101,6 @@ class Scores:
             score = await self._compute(settled)
             expires = self._node.now() + RETRY_SECONDS if score["status"] == "unavailable" else math.inf
             self._cached[settled] = CachedScore(score, expires)
-            if len(self._cached) > MAX_CACHED:
-                self._cached.popitem(last=False)
             del self._waiting[0]
 
     async def _compute(self, settled: SettledState) -> ScoreJson:

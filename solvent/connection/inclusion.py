@@ -7,6 +7,8 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
 
+from cachetools import FIFOCache
+
 from solvent.errors import RpcFailed
 from solvent.outcomes import Outcome, bytes_of_hex, read_outcome
 from solvent.pacing import NOW, due_at
@@ -24,7 +26,7 @@ class Blocks:
 
     def __init__(self, call: Callable[..., Any]) -> None:
         self._call = call
-        self._parents: dict[bytes, bytes] = {}
+        self._parents: FIFOCache[bytes, bytes] = FIFOCache(MAX_CACHED_PARENTS)
         self._linking, self._reading = threading.Lock(), threading.Lock()
         self._events = lru_cache(MAX_CACHED_BLOCKS)(lambda block: call("chain_getBlockEvents", "0x" + block.hex()))
 
@@ -38,8 +40,10 @@ class Blocks:
     def _link(self, block: bytes, parent: bytes) -> None:
         with self._linking:
             self._parents[block] = parent
-            if len(self._parents) > MAX_CACHED_PARENTS:
-                del self._parents[next(iter(self._parents))]
+
+    def _get_parent(self, block: bytes) -> bytes | None:
+        with self._linking:
+            return self._parents.get(block)
 
     def chain(self, first: int, best: Header) -> list[bytes]:
         """Return the hashes from height ``first`` up to ``best``; none if the node has just left that fork."""
@@ -47,7 +51,7 @@ class Blocks:
         hashes = [header_hash(best)] if best.number >= first else []
         with self._reading, due_at(NOW):
             while hashes and (missing := best.number - first + 1 - len(hashes)):
-                if (parent := self._parents.get(hashes[-1])) is None:
+                if (parent := self._get_parent(hashes[-1])) is None:
                     heights = range(max(first, first + missing + 1 - MAX_HEIGHTS_PER_CALL), first + missing + 1)
                     *older, last = self._call("chain_getBlockHash", list(heights))
                     if last != "0x" + hashes[-1].hex():

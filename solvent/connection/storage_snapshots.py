@@ -10,8 +10,11 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
+
+from cachetools import FIFOCache
 
 from solvent.outcomes import bytes_of_hex
 from solvent.pacing import NOW, due_at
@@ -48,7 +51,7 @@ class Snapshots:
 
     def __init__(self, call: Callable[..., Any]) -> None:
         self._call = call
-        self._snapshots: dict[bytes, StorageSnapshot] = {}
+        self._snapshots: FIFOCache[bytes, StorageSnapshot] = FIFOCache(MAX_SNAPSHOTS)
         self._uses: dict[bytes, _Use] = {}
         self._maps: dict[int, set[bytes]] = {}
         """Length of a storage key -> the prefixes of the maps in use whose keys have that length."""
@@ -58,7 +61,9 @@ class Snapshots:
 
     def take(self, block: bytes | None, keys: Collection[bytes]) -> StorageSnapshot:
         """Return the snapshot of a block, or a new one of the node's best block, with at least these keys."""
-        snapshot = self._snapshots.get(block or b"")
+        snapshot = None
+        with suppress(KeyError):  # unlike `get`, this is safe while another thread evicts the block
+            snapshot = self._snapshots[block or b""]
         if snapshot is None or not all(key in snapshot.values for key in keys):
             with self.fetching, due_at(NOW):
                 snapshot = self._fetch(block, keys)
@@ -120,6 +125,4 @@ class Snapshots:
                     use.is_renewed = use.is_repeated
         snapshot = self._snapshots.setdefault(block, StorageSnapshot(block, {}))
         snapshot.values.update(values)
-        if len(self._snapshots) > MAX_SNAPSHOTS:
-            del self._snapshots[next(iter(self._snapshots))]
         return snapshot
