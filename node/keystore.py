@@ -13,6 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.runtime import vrf
 from solvent.runtime.crypto import (
     WrongPassword,
@@ -173,17 +174,7 @@ def read_password(path: Path) -> str:
 
 def write_private(path: Path, data: bytes) -> None:
     """Write a file of mode 0600 atomically, and sync it to disk."""
-    temporary = path.with_name(f".{path.name}.{os.getpid()}.new")
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    try:
-        with os.fdopen(descriptor, "wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        temporary.replace(path)
-    except BaseException:
-        temporary.unlink(missing_ok=True)
-        raise
+    write_atomically(path, data, PRIVATE)
     sync_folder(path.parent)
 
 

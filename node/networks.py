@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
+from solvent.machine.atomic_files import write_atomically
 from solvent.node.config import (
     DEVELOPMENT_ACCOUNTS,
     DEVELOPMENT_BALANCE,
@@ -266,6 +267,4 @@ def load_peers(folder: Path) -> bytes:
 def save_peers(folder: Path, data: bytes) -> None:
     """Save the address book for the next start. Addresses lost in a crash are discovered again."""
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-    temporary = folder / ".peers.json.new"
-    temporary.write_bytes(data)
-    temporary.replace(folder / "peers.json")
+    write_atomically(folder / "peers.json", data, is_synced=False)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import tempfile
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from urllib.parse import urlsplit
 
 from solvent.block_hashes import parse_block_hash
 from solvent.errors import BadArgument
+from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.machine.directories import data_path
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.errors import CodecError
@@ -91,13 +91,7 @@ def remember_network(url: str, network: KnownNetwork) -> None:
     trusted = encode(network.trusted) if network.trusted else b""
     fields = {"genesis": network.genesis.hex(), "trusted": trusted.hex(), "checkpoint": network.checkpoint.hex()}
     try:
-        file = locate_record(url)
-        file.parent.mkdir(parents=True, exist_ok=True)
-        with tempfile.NamedTemporaryFile("w", encoding="ascii", dir=file.parent, prefix=".", delete=False) as draft:
-            json.dump(fields, draft)
-            draft.flush()
-            os.fsync(draft.fileno())
-        Path(draft.name).replace(file)
+        write_atomically(locate_record(url), json.dumps(fields).encode(), PRIVATE)
     except (OSError, RuntimeError) as error:
         logger.warning("Cannot remember this network (%s); for private tasks, set %s.", error, GENESIS_VARIABLE)
 

@@ -33,11 +33,14 @@ SHARED = (
     "solvent.formats.evaluation_format",
     "solvent.formats.model_format",
     "solvent.formats.state_files",
+    "solvent.machine.atomic_files",
+    "solvent.machine.file_locks",
     "solvent.terminal",
     "solvent.text_files",
+    "solvent.times",
     "solvent.version",
 )
-"""Modules of the SDK that import only the runtime, and that every package but the runtime may use."""
+"""Modules of the SDK that import only the runtime and each other, and that every package but the runtime may use."""
 
 ON_DEMAND = {
     ("solvent/__init__.py", f"ml.{name}")
@@ -268,10 +271,12 @@ def test_a_package_imports_only_its_allowed_dependencies(package: str) -> None:
     assert not wrong, "\n".join(wrong)
 
 
-def test_shared_modules_import_only_the_runtime() -> None:
+def test_shared_modules_import_only_the_runtime_and_each_other() -> None:
     for path, tree in sources("solvent"):
         if path.removesuffix(".py").replace("/", ".") in SHARED:
-            packages = {module.split(".")[0] for _, module in imported_names(tree)}
+            packages = {
+                module.split(".")[0] for _, module in imported_names(tree) if module.rpartition(".")[0] not in SHARED
+            }
             assert packages - sys.stdlib_module_names <= {"runtime"}, path
 
 

@@ -19,6 +19,7 @@ import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from solvent.machine.atomic_files import replacing
 from solvent.runtime.errors import SolventError
 
 Batch = dict[bytes, "bytes | None"]
@@ -219,10 +220,8 @@ class Database:
 
     def _note(self) -> None:
         """Record how many batches are known to be on disk."""
-        temporary = self.path / "WRITES.new"
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(OSError), replacing(self.path / "WRITES") as temporary:
             temporary.write_text(f"{self._synced}\n")
-            temporary.replace(self.path / "WRITES")
 
     def close(self) -> None:
         """Release the directory; closing twice does nothing."""

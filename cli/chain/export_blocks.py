@@ -11,6 +11,7 @@ from solvent.chain.storage.archive import ArchiveHead, export_blocks, write_bloc
 from solvent.cli.chains import chain_options, describe_blocks, existing_chain
 from solvent.cli.output import fail, say, with_progress_bar
 from solvent.cli.paths import UserPath
+from solvent.machine.atomic_files import replacing
 
 
 @click.command(name="export-blocks")
@@ -41,18 +42,13 @@ def command(
             asked = f"blocks {start} to {end} cannot be exported: " if ledger.head_number else ""
             fail(asked + describe_blocks(ledger))
         proven = 0
-        unfinished = file.with_name(f".{file.name}.{os.getpid()}.new")
-        try:
-            with unfinished.open("wb") as output:
-                write_head(output, ArchiveHead(ledger.genesis_hash, start, end), not binary)
-                for data in with_progress_bar("Exporting", export_blocks(ledger, start, end), end - start + 1):
-                    write_block(output, data, not binary)
-                    proven = data.block.header.number if data.justification else proven
-                output.flush()
-                os.fsync(output.fileno())
-            unfinished.replace(file)
-        finally:
-            unfinished.unlink(missing_ok=True)
+        with replacing(file) as unfinished, unfinished.open("wb") as output:
+            write_head(output, ArchiveHead(ledger.genesis_hash, start, end), not binary)
+            for data in with_progress_bar("Exporting", export_blocks(ledger, start, end), end - start + 1):
+                write_block(output, data, not binary)
+                proven = data.block.header.number if data.justification else proven
+            output.flush()
+            os.fsync(output.fileno())
         say(f"Wrote blocks {start} to {end} to {file}")
         if proven and proven < end:
             say(f"The finality proofs reach block {proven}; the network will finalize the later blocks.")

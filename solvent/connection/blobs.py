@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import io
 import math
-import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
-from typing import Any, BinaryIO, Protocol, TypeVar, runtime_checkable
+from typing import BinaryIO, Protocol, TypeVar, runtime_checkable
 
 import httpx
 
@@ -19,6 +18,7 @@ from solvent.connection.endpoint import Endpoint, require_node
 from solvent.connection.response_body import iter_body
 from solvent.connection.transport import Transport
 from solvent.errors import BadAnswer, BlobFailed, RateLimited
+from solvent.machine.atomic_files import writing_atomically
 from solvent.runtime.blob_access import upload_message
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, tensor_root
 from solvent.runtime.crypto import public_key, sign, to_ss58
@@ -41,8 +41,6 @@ BUSY_SECONDS, BUSY_PATIENCE = 0.5, 120.0
 """The first pause, and the longest wait, while a node or its reverse proxy has too many transfers."""
 ON_TRANSFER: ContextVar[Callable[[int], object]] = ContextVar("on transfer", default=lambda _: None)
 """Called with the length of each piece that is uploaded or downloaded, to show progress."""
-_HOLE = bytes(64 * 1024)
-"""The most bytes of a download that are tested for zeros at a time."""
 _DEADLINE = ContextVar("download_deadline", default=math.inf)
 
 
@@ -231,33 +229,13 @@ def save_blob(
 
     :param verify: checks the temporary file in place of the blob's root, and raises to reject it.
     """
-    path.parent.mkdir(parents=True, exist_ok=True)
-    temporary = path.with_name(f".{path.name}.{threading.get_native_id()}")
-    try:
-        with _SparseFile(io.FileIO(temporary, "w+")) as file:
-            _receive(transport, root, file, max_bytes)
-            file.truncate()  # it may end in a hole
+    with writing_atomically(path) as file:
+        _receive(transport, root, file, max_bytes)
+        file.finish(is_synced=False)
         if verify is not None:
-            verify(temporary)
-        elif root_of_file(temporary) != root:
-            raise BadAnswer(f"the node sent {temporary.stat().st_size} bytes that are not blob {root.hex()}")
-        temporary.replace(path)
-    finally:
-        temporary.unlink(missing_ok=True)
-
-
-class _SparseFile(io.BufferedRandom):
-    """A new file that has holes for long runs of zeros, such as an optimizer's moments of unused tokens."""
-
-    def write(self, piece: Any) -> int:
-        content = memoryview(piece)
-        for start in range(0, len(content), len(_HOLE)):
-            block = content[start : start + len(_HOLE)]
-            if _HOLE.startswith(block):  # a memcmp, which ends at the first other byte
-                self.seek(len(block), io.SEEK_CUR)
-            else:
-                super().write(block)
-        return len(content)
+            verify(file.path)
+        elif root_of_file(file.path) != root:
+            raise BadAnswer(f"the node sent {file.tell()} bytes that are not blob {root.hex()}")
 
 
 def _receive(transport: Transport, root: bytes, sink: BinaryIO | FileSink, max_bytes: int) -> None:

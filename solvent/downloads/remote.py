@@ -18,7 +18,6 @@ import mmap
 import os
 import re
 import socket
-import threading
 import time
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -33,6 +32,7 @@ from urllib.parse import urljoin
 from solvent.connection.blobs import root_of_file, seconds_left
 from solvent.downloads.url_policy import Reach, Target, admit_url, is_public
 from solvent.errors import FetchFailed, UrlRefused
+from solvent.machine.atomic_files import replacing
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import SolventError
 
@@ -220,17 +220,13 @@ def save_url(
     :raises FetchFailed: The download failed, timed out, exceeded ``max_bytes`` or did not pass ``check``.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
-    temporary = path.with_name(f".{path.name}.{threading.get_native_id()}")
-    try:
+    with replacing(path) as temporary:
         with temporary.open("w+b") as file:
             _fetch(url, _Transfer(file, max_bytes), reach)
         try:
             check(temporary)
         except FetchFailed as error:
             raise FetchFailed(f"{url} gave {error}") from None
-        temporary.replace(path)
-    finally:
-        temporary.unlink(missing_ok=True)
 
 
 def stream_url(url: str, max_bytes: int, reach: Reach, take: Callable[[int, bytes], None]) -> int:

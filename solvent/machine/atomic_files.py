@@ -5,8 +5,8 @@ from __future__ import annotations
 import errno
 import mmap
 import os
+import secrets
 import tempfile
-import threading
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -50,21 +50,26 @@ def write_pieces(
 
 
 @contextmanager
-def writing_atomically(path: Path, mode: int, is_cached: bool) -> Iterator[PartialFile]:
+def writing_atomically(path: Path, mode: int = 0o666, is_cached: bool = True) -> Iterator[PartialFile]:
     """Yield a file that replaces ``path`` if this block succeeds, and is deleted otherwise. The block finishes it."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    temporary = path.with_name(f".{path.name}.{threading.get_native_id()}")
-    try:
-        with open(temporary, "wb", buffering=0, opener=partial(os.open, mode=mode)) as file:
-            with suppress(OSError):  # for `delete_abandoned`, if the file system has locks
-                lock_file(file)
-            partial_file = PartialFile(temporary, file.fileno(), is_cached)
-            yield partial_file
+    with replacing(path) as temporary, open(temporary, "xb", buffering=0, opener=partial(os.open, mode=mode)) as file:
+        with suppress(OSError):  # for `delete_abandoned`, if the file system has locks
+            lock_file(file)
+        partial_file = PartialFile(temporary, file.fileno(), is_cached)
+        yield partial_file
         assert partial_file.is_finished
+
+
+@contextmanager
+def replacing(path: Path) -> Iterator[Path]:
+    """Yield the path of a temporary file, which the block creates and closes. On success it replaces ``path``."""
+    temporary = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+    try:
+        yield temporary
         temporary.replace(path)
-    except BaseException:
+    finally:
         temporary.unlink(missing_ok=True)
-        raise
 
 
 def delete_abandoned(path: Path) -> None:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
+from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.machine.directories import cache_path
 
 MAX_FILES = 2000
@@ -34,9 +34,7 @@ def _folder() -> Path:
 
 def _store(path: Path, data: bytes) -> None:
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with tempfile.NamedTemporaryFile(dir=path.parent, delete=False) as file:
-        file.write(data)
-    Path(file.name).replace(path)
+    write_atomically(path, data, PRIVATE, is_synced=False)
     if len(files := list(path.parent.iterdir())) > MAX_FILES:
         for old in sorted(files, key=lambda file: file.stat().st_mtime)[: MAX_FILES // 2]:
             old.unlink()

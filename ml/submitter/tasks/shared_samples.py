@@ -9,10 +9,10 @@ from __future__ import annotations
 import filecmp
 import glob
 import os
-import secrets
 from contextlib import suppress
 from pathlib import Path
 
+from solvent.machine.atomic_files import replacing
 from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.progress import stage
@@ -51,9 +51,5 @@ def _find_twin(path: Path) -> Path | None:
 
 
 def _replace_with_link(path: Path, twin: Path) -> None:
-    link = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
-    os.link(twin, link)
-    try:
-        link.replace(path)
-    finally:
-        link.unlink(missing_ok=True)
+    with replacing(path) as link:
+        os.link(twin, link)
