@@ -77,6 +77,8 @@ class Node(BaseNode):
         self._slowdown = Slowdown(own_workers, is_finished) if is_finished else None
         self._earliest = 0.0
         """When the next block may be sealed for an extrinsic."""
+        self._waiting = trio.CancelScope()
+        """Around the wait for the next block."""
         self._schedule_upgrade()
 
     def submit(self, raw: bytes) -> bytes:
@@ -85,6 +87,11 @@ class Node(BaseNode):
         self._wake.set()
         self.bell.ring()
         return hash_
+
+    def seal_due_upgrade(self) -> None:
+        """Make the next block at once if it upgrades the runtime, since submitters wait for that."""
+        if self.ledger.head_number + 1 in self.ledger.upgrades.values():
+            self._waiting.cancel()
 
     def session_keys(self) -> Collection[bytes]:
         return (self.config.author.public,)
@@ -100,7 +107,9 @@ class Node(BaseNode):
         """Author blocks. A block that could include none of the ready extrinsics does not trigger another at once."""
         fruitless = False
         while not self._stop.is_set():
-            await self._wait_for_work(fruitless)
+            with self._waiting:
+                await self._wait_for_work(fruitless)
+            self._waiting = trio.CancelScope()
             if self._stop.is_set():
                 return
             started = time.perf_counter()

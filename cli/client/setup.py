@@ -30,7 +30,7 @@ from solvent.keys import PROXY_PREFIX, ProxySeed
 from solvent.machine.directories import expand_home
 from solvent.node.keystore import write_private
 from solvent.outcomes import bytes_of_hex
-from solvent.proxies import find_worker_key
+from solvent.proxies import find_worker_key, require_proxies
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.pallets import caps, proofs, proxy, session, staking, system, timestamp, workers
@@ -80,17 +80,15 @@ class AccountSetup:
         _report(done)
 
     def write_worker_key(self, path: Path, cap: int) -> None:
-        """Write a worker proxy's secret to a file; on a chain without proxies, the account's own.
+        """Write a worker proxy's secret to a file.
 
         A proxy that is not on chain may have been revoked after a theft, so it is replaced and never added again.
         """
         old = read_secret(f"@{path}") if path.exists() else self.secret_key
         if (old.account if isinstance(old, ProxySeed) else public_key(old)) != self.account:
             fail(f"{path} holds a key of another account; choose another --out")
-        if (version := self.client.read(system.RUNTIME_VERSION)) < proxy.SINCE:
-            warn(f"runtime version {version} has no proxies, so {path} holds the account's own key, without a cap")
-            _write_secret(path, f"0x{self.secret_key.hex()}")
-        elif (current := find_worker_key(self.client, self.account)) is None:
+        require_proxies(self.client)
+        if (current := find_worker_key(self.client, self.account)) is None:
             secret_key = os.urandom(32)
             _write_secret(path, f"{PROXY_PREFIX}{to_ss58(self.account)}:0x{secret_key.hex()}")
             added = f"Added a worker proxy that can lose at most {format_amount(cap)}."

@@ -22,7 +22,6 @@ from solvent.rpc.answers.node import OwnWorkerJson
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system, workers
 from solvent.runtime.pallets.tasks.speed import speed_in_gas
-from solvent.runtime.pallets.workers.consent import CONSENT_SINCE
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
 
@@ -126,12 +125,11 @@ class DevWorker:
         record = workers.WORKERS.get(state, key)
         if record is None or not record.capacity or record.bond < self._bond:
             return False
-        version = system.RUNTIME_VERSION.get(state)
-        if version > system.FIRST_RULES and not workers.KNOWLEDGE.contains(state, key):
+        if not workers.KNOWLEDGE.contains(state, key):
             return False
         terms = workers.TERMS.get(state, key)
         promised = speed_in_gas(PROMISED_GFLOPS * 10**9, system.parameters(state).block)
-        return version < CONSENT_SINCE or (terms is not None and terms.speed >= promised)
+        return terms is not None and terms.speed >= promised
 
     def _find_lasting_problems(self) -> dict[str, str]:
         """Return the present obstacles that retrying has not removed, by task; the empty key is for all tasks."""

@@ -53,7 +53,7 @@ def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **o
     recompute = prefers_recomputation(check_bytes(submission.program))
     version = max(newest_version(), outline.rules)
     load = load_of(submission, outline.distinct_nodes, Options(recompute=recompute), version)
-    too_large = describe_refusals(load, version)
+    too_large = describe_refusals(load)
     if as_json:
         print_json({**asdict(outline), "too_large": too_large})
         return
@@ -78,7 +78,7 @@ def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **o
         say(f"In the data, {outline.data_note}.")
     say_compiled(description, outline.weights)
     if too_large:
-        advice = load.advise(get_preset_block("dev", version), version)
+        advice = load.advise(get_preset_block("dev"))
         explain(f"It is too large for some networks ({too_large}): {advice}.")
     if secret_file and keeps_samples_local(bundle):
         say(f"The layers that stay local are in {secret_file}. Keep it secret, and back it up: the result needs it.")

@@ -336,9 +336,7 @@ def show_maximum(most: int, fees: int = 0) -> None:
 
 def _assurance_document(guarantee: Guarantee) -> dict[str, Any]:
     assurance = guarantee.assurance
-    pool = None
-    if guarantee.pool is not None:
-        pool = render_pool(guarantee.pool) | {"share": guarantee.pool.share / PARTS}
+    pool = render_pool(guarantee.pool) | {"share": guarantee.pool.share / PARTS}
     return {
         "level": assurance.level,
         "detection": assurance.detection / PARTS,

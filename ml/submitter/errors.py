@@ -45,6 +45,10 @@ class TaskTooLarge(SubmitterError):
     """The task's programs do not fit in a block of this network, or its blobs do not fit on the node."""
 
 
+class UnsupportedRuntime(SubmitterError):
+    """The chain's runtime is older or newer than the one on which this release submits tasks. Paid tasks continue."""
+
+
 class ChainRefused(SubmitterError):
     """The chain rejected one of the submitter's calls. The message says why."""
 

@@ -41,8 +41,7 @@ from solvent.ml.workloads.round_schedule import (
 )
 from solvent.ml.workloads.storage import EndStateFolder, delete_samples
 from solvent.runtime import codec
-from solvent.runtime.pallets import proofs, system, tasks
-from solvent.runtime.pallets.tasks.required_version import UPLOADED_START
+from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.weights import CALLS
 
 MERGED = "merged"
@@ -209,10 +208,6 @@ def _make_builder(plan: Shards, client: Client, folder: Path, request: Request, 
     if request.start != FRESH:
         raise InvalidRequest(
             "shards start from the file's weights; `continues` can only resume an earlier run in shards"
-        )
-    if (version := client.read(system.RUNTIME_VERSION)) < UPLOADED_START.since:
-        raise InvalidRequest(
-            f"merging shards needs runtime version {UPLOADED_START.since}, and this network runs {version}"
         )
     course = schedule_rounds(
         lambda to, count: compile_for(to, count, ()), folder, plan.count, plan.rounds, plan.merging

@@ -63,7 +63,7 @@ def test_qwen3_8b_with_lora_of_rank_32_keeps_its_guarantees(tmp_path: Path) -> N
     plain = tasks.Submit(encode(spec), record.train, record.init, roots)
     network = client.read(system.PARAMETERS)
     counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, network.market))
-    client.chain.submit(SUBMITTER, build_call(client, spec, counted, offer.options, guarantee.requirements, True))
+    client.chain.submit(SUBMITTER, build_call(counted, offer.options, guarantee.requirements, True))
 
     task_id = tasks.compute_task_id(spec)
     sizes = [kind.bytes for _, _, kind in check_bytes(record.train).state]

@@ -55,7 +55,7 @@ def order_as_client(
         distinct = tasks.count_distinct(submission, market.rules.workers.parameters(market.state))
         submission = tasks.SubmitCounted(submission, distinct)
     options = replace(offer.options, value=terms.value)
-    call = build_call(client, spec, submission, options, offer.guarantee.requirements, offer.guarantee.omits_frozen)
+    call = build_call(submission, options, offer.guarantee.requirements, offer.guarantee.omits_frozen)
     return order._replace(calls=(call, *order.calls[1:])), offer.guarantee
 
 

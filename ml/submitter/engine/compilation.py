@@ -50,8 +50,7 @@ def make_compiler(
         if not compiled.is_whole:  # no refusal: one machine may pay, and the one with the secret fetch the result
             log(f"Warning: {compiled.describe_missing_secret()}. Until then, this machine cannot use the result.")
 
-        # The format of the weights is fixed now, since a runtime upgrade must not change it between two rounds.
-        bundle = patiently(client, partial(widen_if_needed, client, compiled, request))
+        bundle = widen_if_needed(compiled, request)
         bundle = patiently(client, partial(drop_reports_if_needed, client, bundle, request))
         if request.readers:
             bundle = without_configuration(bundle)

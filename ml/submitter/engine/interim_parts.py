@@ -64,7 +64,7 @@ class InterimBuilder(Builder):
             return super().price(job, done)
         steps = _list_steps(job, done)
         if len(steps) not in self._prices:
-            whole = widen_if_needed(self.client, self.bundle, self.request)
+            whole = widen_if_needed(self.bundle, self.request)
             part = cut_part(whole, self.folder / f"priced-{len(steps)}", steps, predecessor=None)
             offer = make_offer(self.client, part, self._part_request, self.worker_snapshot)
             self._prices[len(steps)] = offer, self._estimate_fees(offer)

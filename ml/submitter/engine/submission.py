@@ -103,6 +103,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     :param record: is called with the new spec, before that is sent, if another account has taken the task's id.
     :param list_lineage: returns, for the task's id, the calls of ``proofs`` that go in one batch with the payment.
     :param omits_frozen: whether the task's demands leave its frozen tensors out (`Guarantee.omits_frozen`).
+    :raises UnsupportedRuntime: before anything is uploaded.
     :raises InsufficientBalance: before anything is uploaded.
     :raises ChainRefused: if the chain rejects a call, or would not place the data.
     """
@@ -144,7 +145,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
             submission = _upload_public(client, secret_key, bundle, spec, state, hosted_roots)
 
         # This is the call that pays the escrow.
-        call = build_call(client, spec, submission, options, requirements, omits_frozen)
+        call = build_call(submission, options, requirements, omits_frozen)
         outcome = _send_with_lineage(sender, secret_key, call, list_lineage(task_id))
         was_overtaken = not outcome.ok and client.read(tasks.TASKS, task_id) is not None
         if not was_overtaken:  # otherwise the next pass finds out by whom
@@ -182,24 +183,16 @@ def seal_samples(
 
 
 def build_call(
-    client: Client,
-    spec: TaskSpec,
-    submission: Any,
-    options: tasks.Options,
-    requirements: tasks.Requirements,
-    omits_frozen: bool = False,
+    submission: Any, options: tasks.Options, requirements: tasks.Requirements, omits_frozen: bool = False
 ) -> Record:
-    """Return the call that submits a task with its options, and with as much of its requirements as the chain knows.
+    """Return the call that submits a task with its options and requirements.
 
-    :param submission: a `tasks.SubmitCounted` or `tasks.SubmitFor`; on runtime version 1, a `tasks.Submit`.
+    :param submission: a `tasks.SubmitCounted` or `tasks.SubmitFor`.
     """
     if omits_frozen:
         return tasks.SubmitWithFrozen(submission, options, requirements)
-    if requirements != NO_REQUIREMENTS and client.read(system.RUNTIME_VERSION) >= tasks.REQUIREMENTS_SINCE:
+    if requirements != NO_REQUIREMENTS:
         return tasks.SubmitWithRequirements(submission, options, requirements)
-    if requirements.slashable and options == tasks.NO_OPTIONS:
-        # Version 4 draws only declared solvers for a task with any option. These two change no price.
-        options = tasks.Options(deterred=1) if spec.mode == tasks.EXACT else tasks.Options(value=1)
     call: Record = submission if options == tasks.NO_OPTIONS else tasks.SubmitWithOptions(submission, options)
     return call
 
@@ -337,8 +330,6 @@ def _upload_private(
     with transferring("uploading", len(bundle.scalars) + tensor_bytes):
         _upload_scalars(client, secret_key, bundle, spec, hosted_roots)
         submission = _build_submission(client, bundle, spec, training.hashing.list_roots(state))
-        if isinstance(submission, tasks.Submit):  # runtime version 1 has no call for a private task
-            return submission
         train_program = check_bytes(record.train)
         init_program = check_bytes(record.init) if record.init else None
         packs = choose_packs(train_program, init_program)
@@ -365,9 +356,7 @@ def _upload_scalars(
 
 def _build_submission(
     client: Client, bundle: Bundle, spec: TaskSpec, tensor_roots: tuple[bytes, ...]
-) -> tasks.Submit | tasks.SubmitCounted:
-    """Return the plain call that submits a task. Since runtime version 2 it states its programs' distinct nodes."""
+) -> tasks.SubmitCounted:
+    """Return the plain call that submits a task, which states its programs' distinct nodes."""
     submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, tensor_roots)
-    if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
-        return submission
     return tasks.SubmitCounted(submission, tasks.count_distinct(submission, market_of(client)))

@@ -109,11 +109,8 @@ def _is_smaller_in_four_bits(bundle: Bundle, snapshots: list[CachedCommit]) -> b
 
 
 def _find_obstacle(client: Client, spec: TaskSpec, needs: Needs) -> str:
-    """Explain why a network cannot take a reference, or would make the task wait for it. Empty if it can."""
+    """Explain why a reference would make the task wait; empty if it would not."""
     since = tasks.OPTIONS_SINCE
-    version = client.read(system.RUNTIME_VERSION)
-    if version < since:
-        return f"a reference needs runtime version {since}, and this network runs version {version}"
     roles = [(workers.SOLVER, 1, needs.solvers), (workers.VERIFIER, spec.verifiers, needs.verifiers)]
     for role, needed, available in roles:
         supporting = len(find_supporting(client, role, since))

@@ -44,8 +44,8 @@ class Guarantee:
     spec: TaskSpec
     estimate: Estimate
     level: str
-    pool: tasks.Pool | None
-    """The verifiers that could be drawn; None before runtime version 4."""
+    pool: tasks.Pool
+    """The verifiers that could be drawn."""
     undeclared: int
     """The stake in that pool which cannot demand a withheld checkpoint, and so counts as careless."""
     can_demand_states: bool
@@ -85,8 +85,6 @@ class Guarantee:
     @property
     def sentences(self) -> list[str]:
         """The pool, the assurance, and what happens if the pool shrinks."""
-        if self.pool is None:
-            return [self.assurance.text]
         sentences = [describe_pool(self.pool, self.spec, self.estimate), self.assurance.text]
         if self.allowlist_risk is not None and self.allowlist_risk != self.risk:
             condition = f"If only {show_percent(self.bad_share)} of the allowlist's stake is careless or colludes"
@@ -102,11 +100,6 @@ class Guarantee:
     @property
     def warnings(self) -> list[str]:
         """What is not guaranteed, with the remedies."""
-        if self.pool is None:
-            return [
-                f"Before runtime version {tasks.OPTIONS_SINCE}, a small stake can choose its verifier, and a solver "
-                "that withholds a checkpoint may keep its stake. Neither the probability nor the stake is guaranteed."
-            ]
         warnings = []
         if is_narrow(self.pool):
             warnings.append(f"Under half of all verifier stake can audit this task.{self._advise(self.pool)}")
@@ -114,8 +107,8 @@ class Guarantee:
             remedy = "Train a smaller state, such as an adapter."
             if self.fits_only_without_frozen:
                 remedy = (
-                    "A public, exact task can leave its frozen weights out of a demand, if the network, a solver and "
-                    f"enough verifiers have runtime version {tasks.FROZEN_SINCE}."
+                    "A public, exact task can leave its frozen weights out of a demand, if a solver and "
+                    f"enough verifiers support runtime version {tasks.FROZEN_SINCE}."
                 )
             warnings.append(
                 "This task's checkpoints are too large to be demanded on this network. A solver can withhold them and "
@@ -140,8 +133,6 @@ class Guarantee:
         subject = "A single segment beyond the tolerance" if self._is_tolerant else "A single false segment"
         caught = f"{subject} is caught with probability"
         honest = f"{show_percent(self.honest_detection)} if its verifiers are honest"
-        if self.pool is None:
-            return f"{caught} {honest}"
         if not self.pool.verifiers or not self.can_demand_states:
             return f"{subject} may go unnoticed"
         condition = f"if {show_percent(self.bad_share)} of all verifier stake is careless or colludes"
@@ -212,17 +203,11 @@ def compute_guarantee(
     drawn = pools.estimate(spec, options)
     loss = estimate.solver_lock if is_slashable else 0
     segments, audits, verifiers = coverage_of(spec, options)
-    floor = 0
-    safe_stake = 0
-    fewest_verifiers = 0
-    has_small_verifiers = False
-    if drawn is not None:
-        verifiers = min(verifiers, drawn.pool.verifiers)
-        floor = pools.compute_floor(drawn)
-        safe_stake = pools.compute_safe_stake(drawn)
-        # A pool that has shrunk may have fewer members than the task asks for.
-        fewest_verifiers = min(verifiers, _count_fewest(drawn.bonds, safe_stake))
-        has_small_verifiers = drawn.pool.excluded_for(tasks.Reason.FOOTPRINT).verifiers > 0
+    verifiers = min(verifiers, drawn.pool.verifiers)
+    safe_stake = pools.compute_safe_stake(drawn)
+    # A pool that has shrunk may have fewer members than the task asks for.
+    fewest_verifiers = min(verifiers, _count_fewest(drawn.bonds, safe_stake))
+    has_small_verifiers = drawn.pool.excluded_for(tasks.Reason.FOOTPRINT).verifiers > 0
 
     def compute_risk(catch_chance: int, verifiers: int) -> Risk:
         detection = detection_of_one(segments, audits, verifiers, catch_chance)
@@ -238,10 +223,10 @@ def compute_guarantee(
         spec=spec,
         estimate=estimate,
         level=tasks.FULL if options.full_audit else tasks.SAMPLED,
-        pool=drawn.pool if drawn else None,
-        undeclared=drawn.undeclared if drawn else 0,
+        pool=drawn.pool,
+        undeclared=drawn.undeclared,
         can_demand_states=pools.can_demand_states,
-        requirements=tasks.Requirements(pool_stake=floor, slashable=is_slashable),
+        requirements=tasks.Requirements(pool_stake=drawn.floor, slashable=is_slashable),
         bad_share=PARTS - pools.market.catch_chance,
         honest_detection=detection_of_one(segments, audits, verifiers, PARTS),
         loss=loss,
@@ -249,7 +234,7 @@ def compute_guarantee(
         safe_stake=safe_stake,
         shrunk_risk=compute_risk(pools.catch_chance(spec, options, safe_stake), fewest_verifiers),
         allowlist_risk=allowlist_risk,
-        wait_seconds=drawn.wait_blocks * slot_milliseconds // 1000 if drawn else 0,
+        wait_seconds=drawn.wait_blocks * slot_milliseconds // 1000,
         asks_lapse=pools.asks_lapse,
         omits_frozen=pools.omits_frozen,
         fits_only_without_frozen=pools.fits_only_without_frozen,
@@ -267,7 +252,7 @@ def _count_fewest(bonds: Sequence[int], stake: int) -> int:
 
 def find_weakest(guarantees: Sequence[Guarantee]) -> Guarantee:
     """Return the narrowest pool of several tasks with their lowest guarantees: one false task spoils the model."""
-    narrowest = min(guarantees, key=lambda guarantee: guarantee.pool.share if guarantee.pool else 0)
+    narrowest = min(guarantees, key=lambda guarantee: guarantee.pool.share)
     allowlist_risks = [guarantee.allowlist_risk for guarantee in guarantees if guarantee.allowlist_risk]
     requirements = tasks.Requirements(
         pool_stake=min(guarantee.requirements.pool_stake for guarantee in guarantees),
@@ -314,10 +299,9 @@ def summarize_guarantees(guarantees: Sequence[Guarantee], full_option: str, is_o
     if is_own_chain and (weakest.warnings or weakest.honest_detection < PARTS):
         return [f"Warning: {warning}" for warning in weakest.warnings]
     conditions = [FROZEN_CONDITION] if weakest.omits_frozen and not is_own_chain else []
-    if weakest.pool is None or weakest.warnings:
-        pool = [describe_pool(weakest.pool, weakest.spec, weakest.estimate)] if weakest.pool else []
+    if weakest.warnings:
         return [
-            *pool,
+            describe_pool(weakest.pool, weakest.spec, weakest.estimate),
             SEGMENTS,
             weakest.assurance.text,
             *conditions,

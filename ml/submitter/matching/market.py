@@ -20,7 +20,7 @@ from solvent.runtime.pallets.tasks import NO_OPTIONS, Assurance, Estimate, Optio
 from solvent.runtime.pallets.tasks.pricing import largest_value
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.required_version import list_programs
-from solvent.runtime.pallets.tasks.reserves import NO_RESERVES, Reserves, compute_reservation, compute_reserves
+from solvent.runtime.pallets.tasks.reserves import Reserves, compute_reservation, compute_reserves
 from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.stakes import covered_by
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
@@ -28,7 +28,6 @@ from solvent.runtime.pallets.workers.consent import CONSENT_SINCE
 from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
 from solvent.runtime.parameters import BlockParameters
 from solvent.runtime.vm.check import CheckedProgram
-from solvent.runtime.vm.operators_int8 import INT8_SINCE
 from solvent.runtime.vm.schedule import find_schedule, prefers_recomputation
 
 if TYPE_CHECKING:
@@ -153,19 +152,17 @@ def check_programs(bundle: Bundle) -> tuple[CheckedProgram, CheckedProgram | Non
     return train, init
 
 
-def find_int8_saving(client: Client, bundle: Bundle, spec: TaskSpec) -> float:
+def find_int8_saving(bundle: Bundle, spec: TaskSpec) -> float:
     """Return the share of the gas that int8 would save; 0 if it is little, or the task cannot use int8."""
-    if spec.mode != tasks.EXACT or client.read(system.RUNTIME_VERSION) < INT8_SINCE:
+    if spec.mode != tasks.EXACT:
         return 0.0
     saving = estimate_saving(check_bytes(bundle.record.train))
     return saving if saving >= NOTABLE_SAVING else 0.0
 
 
-def wants_recomputation(client: Client, bundle: Bundle, spec: TaskSpec) -> bool:
-    """Return whether a task is submitted with `Options.recompute`: if its step is large, and the network allows it."""
+def wants_recomputation(bundle: Bundle, spec: TaskSpec) -> bool:
+    """Return whether a task is submitted with `Options.recompute`, because its step is large."""
     if spec.mode != tasks.EXACT or not prefers_recomputation(check_bytes(bundle.record.train)):
-        return False
-    if client.read(system.RUNTIME_VERSION) < tasks.OPTIONS_SINCE:
         return False
     init = bundle.record.init
     return not init or find_schedule(check_bytes(init)) is not None
@@ -199,7 +196,7 @@ def find_solvers(
     omits_frozen: bool = False,
 ) -> list[Ask]:
     """Return the asks of the solvers that could be drawn now for a task, which may require a slashable one."""
-    options = Options(recompute=wants_recomputation(client, bundle, spec))
+    options = Options(recompute=wants_recomputation(bundle, spec))
     version, footprint = _find_version_and_footprint(client, bundle, spec, options)
     if is_slashable:
         version = max(version, CONSENT_SINCE)
@@ -226,10 +223,9 @@ def find_solvers(
 def find_value(client: Client, spec: TaskSpec, estimate: Estimate, wanted: int, omits_frozen: bool = False) -> int:
     """Return a task's `Options.value`: what a refuted proof costs its submitter, not the user's ``--value``.
 
-    It is as much of ``wanted`` as half of the task's solvers would stake for, each with a quarter of its free bond. It
-    is 0 on a runtime without options.
+    It is as much of ``wanted`` as half of the task's solvers would stake for, each with a quarter of its free bond.
     """
-    if not wanted or client.read(system.RUNTIME_VERSION) < tasks.OPTIONS_SINCE:
+    if not wanted:
         return 0
     supporting = find_supporting(client, workers.SOLVER, tasks.FROZEN_SINCE if omits_frozen else tasks.OPTIONS_SINCE)
     terms = dict(client.items(workers.TERMS))
@@ -256,8 +252,6 @@ def reserves_for(
     client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, options: Options = NO_OPTIONS
 ) -> Reserves:
     """Return what the client's network would lock for the duties of a task's workers."""
-    if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
-        return NO_RESERVES
     return compute_reserves(spec, estimate, check_bytes(bundle.record.train), client.read(system.PARAMETERS), options)
 
 

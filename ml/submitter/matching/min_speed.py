@@ -31,8 +31,7 @@ def choose_deadline_options(client: Client, bundle: Bundle, spec: TaskSpec, gflo
     :raises InvalidRequest: The training does not fit the network's longest deadline. The message names what would.
     """
     network = client.read(system.PARAMETERS)
-    supports_speeds = client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE
-    recompute = wants_recomputation(client, bundle, spec)
+    recompute = wants_recomputation(bundle, spec)
     longest_deadline: int = network.market.maximum_training_blocks
 
     def options_at(speed: float) -> Options:
@@ -41,18 +40,12 @@ def choose_deadline_options(client: Client, bundle: Bundle, spec: TaskSpec, gflo
     def deadline_at(speed: float) -> int:
         return count_training_blocks(client, bundle, spec, options_at(speed))
 
-    if gflops and not supports_speeds:
-        raise InvalidRequest(
-            f"`min_speed` needs runtime version {tasks.OPTIONS_SINCE}; wait for this network's upgrade"
-        )
     requested_speed = gflops or 0
     deadline = deadline_at(requested_speed)
     if deadline <= longest_deadline:
         return options_at(requested_speed)
 
-    sufficient_speed = None
-    if supports_speeds:
-        sufficient_speed = next((speed for speed in _DEFAULT_SPEEDS if deadline_at(speed) <= longest_deadline), None)
+    sufficient_speed = next((speed for speed in _DEFAULT_SPEEDS if deadline_at(speed) <= longest_deadline), None)
     if sufficient_speed and not gflops:
         return options_at(sufficient_speed)
 

@@ -8,9 +8,9 @@ from solvent.ml.submitter.matching.market import find_active, find_supporting
 from solvent.ml.submitter.matching.worker_snapshot import build_state, take_worker_snapshot
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import DispatchError
-from solvent.runtime.pallets import groups, system, tasks, workers
+from solvent.runtime.pallets import groups, tasks, workers
 from solvent.runtime.pallets.tasks.candidates import build_dry_run
-from solvent.runtime.pallets.workers import consent, presence
+from solvent.runtime.pallets.workers import consent
 from solvent.runtime.releases.quotes import pool_as_of
 from solvent.runtime.state import State
 
@@ -38,7 +38,7 @@ def find_shortage(client: Client, task_id: bytes, task: tasks.Task) -> str:
 
     if requirements is not None and requirements.pool_stake:
         pool = _find_pool(state, task_id, task)
-        if pool is not None and pool.stake < (required := _find_required_stake(state, task_id, task, pool)):
+        if pool is not None and pool.stake < (required := _find_required_stake(state, task, pool)):
             return describe_shortage(pool.stake, required)
 
     # Without requirements, having any option asks for such a solver.
@@ -48,10 +48,8 @@ def find_shortage(client: Client, task_id: bytes, task: tasks.Task) -> str:
     return ""
 
 
-def _find_required_stake(state: State, task_id: bytes, task: tasks.Task, pool: tasks.Pool) -> int:
+def _find_required_stake(state: State, task: tasks.Task, pool: tasks.Pool) -> int:
     """Return the stake that a task waits for, which verifiers that have lapsed since its submission may lower."""
-    if system.RUNTIME_VERSION.get(state) < presence.SINCE:
-        return tasks.requirements_of(state, task_id).pool_stake
     ctx = build_dry_run(state)
     lock = tasks.reservation_of(state, task, workers.VERIFIER)
     barred = (task.submitter, *task.excluded)

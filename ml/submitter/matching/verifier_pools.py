@@ -9,7 +9,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Collection, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from solvent.client import Client
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, build_state
@@ -22,7 +22,7 @@ from solvent.runtime.pallets.tasks.pricing import count_audited
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.size_limits import sealed_sizes
-from solvent.runtime.pallets.workers import consent, presence
+from solvent.runtime.pallets.workers import consent
 from solvent.runtime.releases.quotes import pool_as_of
 
 if TYPE_CHECKING:
@@ -57,7 +57,6 @@ class Pools:
     def __init__(
         self, client: Client, bundle: Bundle, worker_snapshot: WorkerSnapshot, allowlist: Collection[bytes] | None
     ) -> None:
-        self.rules: int = client.read(system.RUNTIME_VERSION)
         self.market: MarketParameters = client.read(system.PARAMETERS).market
         self.allowlist = allowlist
         self.may_split = worker_snapshot.may_split
@@ -66,7 +65,7 @@ class Pools:
         self._programs = bundle.record.train, bundle.record.init
         self._submitter = worker_snapshot.submitter or None
         self._state = build_state(client, worker_snapshot)
-        self._estimates: dict[tuple[int, int, int, Options], tasks.PoolEstimate | None] = {}
+        self._estimates: dict[tuple[int, int, int, Options], tasks.PoolEstimate] = {}
 
     def omitting_frozen(self) -> Pools:
         """Return the pools of the same bundle if its demands leave the frozen tensors out."""
@@ -75,17 +74,14 @@ class Pools:
         pools._estimates = {}
         return pools
 
-    def estimate(self, spec: TaskSpec, options: Options) -> tasks.PoolEstimate | None:
-        """Return the verifiers that could be drawn; None before runtime version 4, whose draws can be steered."""
-        if self.rules < tasks.OPTIONS_SINCE:
-            return None
+    def estimate(self, spec: TaskSpec, options: Options) -> tasks.PoolEstimate:
+        """Return the verifiers that could be drawn."""
         options = replace(options, deterred=0, value=0)  # these change only the solver's stake
         key = spec.price_limit, spec.checkpoint_interval, count_audited(spec, self.market, options), options
         if key not in self._estimates:
             submission = encode(spec), *self._programs
-            self._estimates[key] = pool_as_of(
-                self._state, submission, options, self._submitter, self.allowlist, self.omits_frozen
-            )
+            drawn = pool_as_of(self._state, submission, options, self._submitter, self.allowlist, self.omits_frozen)
+            self._estimates[key] = cast(tasks.PoolEstimate, drawn)  # every runtime that takes tasks has pools
         return self._estimates[key]
 
     def catch_chance(self, spec: TaskSpec, options: Options, stake: int | None = None, chosen: bool = False) -> int:
@@ -95,7 +91,7 @@ class Pools:
         :param chosen: for a private task, assume that the bad stake is a part of its allowlist's, not of all.
         """
         estimate = self.estimate(spec, options)
-        if estimate is None or not estimate.bonds or not self.can_demand_states:
+        if not estimate.bonds or not self.can_demand_states:
             return 0
         pool = estimate.pool
         if stake is None:
@@ -140,16 +136,12 @@ class Pools:
     @cached_property
     def asks_lapse(self) -> bool:
         """Whether the chain pauses the asks of workers that go offline."""
-        return self.rules >= presence.SINCE and not system.has_one_author(self._state)
+        return not system.has_one_author(self._state)
 
     @cached_property
     def _smallest_bond(self) -> int:
         verifiers = workers.roster(self._state, workers.VERIFIER)
         return min(workers.require_worker(self._state, account, workers.VERIFIER).bond for account in verifiers)
-
-    def compute_floor(self, estimate: tasks.PoolEstimate) -> int:
-        """Return the stake that a task requires of its pool; 0 if the chain takes no requirements."""
-        return estimate.floor if self.rules >= tasks.REQUIREMENTS_SINCE else 0
 
     def compute_safe_stake(self, estimate: tasks.PoolEstimate, chosen: bool = False) -> int:
         """Return the least stake of a pool that stays above its floor without the bad stake.
@@ -158,7 +150,7 @@ class Pools:
         task waits and takes another one.
         """
         bad_units = -(-self._compute_bad_stake(estimate.pool, chosen) // PARTS)
-        return self.compute_floor(estimate) + bad_units
+        return estimate.floor + bad_units
 
     def _compute_bad_stake(self, pool: tasks.Pool, chosen: bool) -> int:
         """Return the stake that may be careless or collude, in units times parts.
@@ -173,7 +165,7 @@ class Pools:
     def count_solvers(self, needed: workers.Limits) -> int:
         """Return how many solvers offer this much memory and disk, or state no limits."""
         solvers = workers.roster(self._state, workers.SOLVER)
-        if self.asks_lapse:  # on earlier runtimes, a resumed run must get the segments that it was quoted
+        if self.asks_lapse:
             solvers = tuple(one for one in solvers if workers.require_worker(self._state, one, workers.SOLVER).capacity)
         offers = (workers.LIMITS.get(self._state, (account, workers.SOLVER)) for account in solvers)
         return sum(limits is None or limits.covers(needed) for limits in offers)
@@ -185,8 +177,6 @@ class Pools:
 
         It should unless they are the only ones that could train it.
         """
-        if self.rules < consent.CONSENT_SINCE:
-            return False
         if options != NO_OPTIONS or self.omits_frozen:  # the chain excludes them anyway
             return True
         has_undeclared = False
@@ -205,8 +195,6 @@ class Pools:
         """Return whether a solver and enough other verifiers could take a task that `omits_frozen`, at the latest once
         their other jobs are done."""
         drawn = self.estimate(spec, options)
-        if drawn is None:
-            return False
         verifiers = drawn.pool.verifiers + drawn.pool.excluded_for(tasks.Reason.BUSY).verifiers
         for account in workers.roster(self._state, workers.SOLVER):
             if account == self._submitter or not self._knows_frozen(account, workers.SOLVER):

@@ -46,7 +46,7 @@ class WorkerSnapshot(Record):
 
 
 def take_worker_snapshot(client: Client, submitter: bytes = b"", may_split: bool = True) -> WorkerSnapshot:
-    """Read the workers from a node of any release."""
+    """Read the workers from a node."""
     entries = {}
     rosters: dict[str, list[bytes]] = {role: [] for role in workers.ROLES}
     for storage_map in MAPS:

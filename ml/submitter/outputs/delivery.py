@@ -248,8 +248,6 @@ class Delivery:
         """Explain why this account cannot demand a task's final state; empty if it can."""
         demands_since = self._client.read(disputes.DEMANDS_SINCE)
         receipts = self._client.read(system.PARAMETERS).blobs.receipts
-        if not demands_since:
-            return "that needs runtime version 4. The solver will be paid; `solvent task verify` computes the model"
         if not disputes.allows_demands(receipts, demands_since, task, tasks.segment_count(task.spec)):
             return "the task was assigned before the runtime upgrade. `solvent task verify` computes the model"
         if not self._session.secret_key or self._session.account != task.submitter:

@@ -25,7 +25,7 @@ from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.proven import read_task
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
-from solvent.runtime.pallets import disputes, proofs, tasks
+from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.pools import count_replaced
 from solvent.runtime.pallets.proofs.storage import AUDITS_RUN, SEARCHING, WINDOW
@@ -205,13 +205,6 @@ class Verification(Whistleblower):
         if self.is_closed:
             return "The challenge window has closed, so the chain hears no dispute, and the solver keeps its pay."
 
-        is_before_version_4 = not self._client.read(disputes.DEMANDS_SINCE)
-        is_submitter = self.session.account == task.submitter
-        if is_before_version_4 and is_submitter and not (is_window_open and proofs.is_unaudited(board)):
-            return (
-                "Before runtime version 4, a submitter cannot challenge an audited proof. Another account can: repeat "
-                "this command with its --from before the challenge window ends. What was replayed is kept."
-            )
         try:
             require_bond(self.session, self.task_id)
         except InsufficientBalance as error:

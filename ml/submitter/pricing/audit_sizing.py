@@ -80,14 +80,14 @@ def divide_audit(segments: int, verifiers: int) -> tuple[int, int]:
 def split_audit(pools: Pools, spec: TaskSpec, options: Options) -> TaskSpec:
     """Return a task with its audit divided among more verifiers, if its stake keeps too many of them out."""
     unsplit = pools.estimate(spec, options)
-    if unsplit is None or not pools.may_split:
+    if not pools.may_split:
         return spec
     if not any(exclusion.reason in LOCK_REASONS for exclusion in unsplit.pool.exclusions):
         return spec
 
     pool_stakes = {spec: unsplit.pool.stake}
     for split in _list_splits(spec, options, pools.market):
-        pool = (pools.estimate(split, options) or unsplit).pool
+        pool = pools.estimate(split, options).pool
         if pool.stake > unsplit.pool.stake and pool.verifiers >= split.verifiers:
             pool_stakes[split] = pool.stake
 
@@ -173,7 +173,7 @@ def _list_choices(
     pool_shares = []
     for spec, options in alternatives:
         drawn = pools.estimate(spec, options)
-        if drawn is not None and drawn.pool.verifiers >= spec.verifiers:
+        if drawn.pool.verifiers >= spec.verifiers:
             feasible.append((spec, options))
             pool_shares.append(drawn.pool.share)
     if not feasible:  # the estimate says that the task would wait, and promises only what holds without those verifiers

@@ -7,13 +7,14 @@ from typing import NamedTuple
 
 from solvent.client import Client
 from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
+from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Options
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.parameters import PARTS, PRESETS, TESTNET, BlockParameters
 from solvent.runtime.releases.versions import as_of
-from solvent.runtime.vm.check import DEEP, MAX_INPUTS, CheckedProgram
+from solvent.runtime.vm.check import MAX_INPUTS, CheckedProgram
 from solvent.runtime.vm.program import MAX_NODES, MAX_PROGRAM_BYTES
 from solvent.runtime.weights import compute_extrinsic_weight
 
@@ -23,10 +24,6 @@ ADVICE = "use fewer layers, or shorter sequences for recurrent layers"
 """The remedy for a task that is too large."""
 ADVISED_SHARE = 0.9
 """The share of a limit that an advised number of layers fills. The rest is for the embedding, the head and the loss."""
-_DEVELOPMENT_ADVICE = (
-    f"until its upgrade to runtime version {DEEP.since}, replace the development chain by one with larger blocks: "
-    '`solvent dev --workers --chain dev-large`, or `solvent.dev(chain="dev-large")`'
-)
 
 
 class Load(NamedTuple):
@@ -46,10 +43,8 @@ class Load(NamedTuple):
             return f"it has {self.length:,} bytes, and a block takes {length_limit:,}"
         return ""
 
-    def advise(self, block: BlockParameters, version: int = system.RULES_VERSION) -> str:
-        """Say what to do about a submission that exceeds a block of a chain with this runtime version."""
-        if version < DEEP.since and block.instant_finality and not self.excess(TESTNET.block):
-            return _DEVELOPMENT_ADVICE
+    def advise(self, block: BlockParameters) -> str:
+        """Say what to do about a submission that exceeds a block."""
         weight_limit, length_limit = _get_limits(block)
         by_weight = (ADVISED_SHARE * weight_limit - self.distinct_weight) / (self.weight - self.distinct_weight)
         return _advise_layers(min(by_weight, ADVISED_SHARE * length_limit / self.length))
@@ -79,22 +74,21 @@ def load_of(
     weigh_submission = as_of(version, tasks.weigh_submission)
     call_weight = weigh_submission(submission, distinct)
     distinct_weight = call_weight - weigh_submission(submission, 0)
-    if options != NO_OPTIONS and version >= tasks.OPTIONS_SINCE:
+    if options != NO_OPTIONS:
         call_weight += as_of(version, tasks.weigh_options)(submission, options)
     return Load(as_of(version, compute_extrinsic_weight)(length, call_weight), length, distinct_weight)
 
 
-def get_preset_block(name: str, version: int) -> BlockParameters:
+def get_preset_block(name: str) -> BlockParameters:
     """Return the block limits of a preset's chain. An upgrade has given ``dev`` the weight of the others."""
-    block = PRESETS[name].block
-    return block if version < DEEP.since else replace(block, weight_limit=TESTNET.block.weight_limit)
+    return replace(PRESETS[name].block, weight_limit=TESTNET.block.weight_limit)
 
 
-def describe_refusals(load: Load, version: int = system.RULES_VERSION) -> str:
+def describe_refusals(load: Load) -> str:
     """Describe which presets have blocks too small for a submission, and why; empty if none has."""
     presets_by_reason: dict[str, list[str]] = {}
     for name in PRESETS:
-        reason = load.excess(get_preset_block(name, version))
+        reason = load.excess(get_preset_block(name))
         if reason:
             presets_by_reason.setdefault(reason, []).append(name)
     return "; ".join(f"{', '.join(names)}: {reason}" for reason, names in presets_by_reason.items())
@@ -102,37 +96,23 @@ def describe_refusals(load: Load, version: int = system.RULES_VERSION) -> str:
 
 def require_block_space(client: Client, submission: tasks.Submit, options: Options = NO_OPTIONS) -> None:
     """Raise `TaskTooLarge` if a submission fits in no block."""
-    version = client.read(system.RUNTIME_VERSION)
-    if version == system.FIRST_RULES:
-        return  # that runtime weighs a submission differently, and refuses it itself
+    version = require_task_runtime(client)
     network = client.read(system.PARAMETERS)
     distinct_nodes = tasks.count_distinct(submission, network.market)
     load = load_of(submission, distinct_nodes, options, version)
     excess = load.excess(network.block)
     if excess:
-        raise TaskTooLarge(f"this network cannot take the task: {excess}; {load.advise(network.block, version)}")
+        raise TaskTooLarge(f"this network cannot take the task: {excess}; {load.advise(network.block)}")
 
 
-def validate_depth(programs: Iterable[bytes], mode: str, version: int) -> None:
-    """Raise if a program is deep, unless the task is exact and the chain's runtime ``version`` takes it.
-
-    :raises InvalidRequest: in tolerant mode.
-    :raises TaskTooLarge: for the version.
-    """
+def validate_depth(programs: Iterable[bytes], mode: str) -> None:
+    """Raise `InvalidRequest` if a program is deep, unless the task is exact."""
     for program in map(check_bytes, filter(None, programs)):
-        if not program.is_deep:
-            continue
-        amount, limit, unit = _find_worst_excess(program)
-        size = f"the task's program has {amount:,} {unit}"
-        advice = _advise_layers(ADVISED_SHARE * limit / amount)
-        if version < DEEP.since:
-            needed = f"runtime version {DEEP.since}" + ("" if mode == tasks.EXACT else " and exact mode")
-            raise TaskTooLarge(
-                f"{size}, which needs {needed}; this network runs {version} and allows {limit:,}. Wait for its "
-                f"upgrade, or {advice}"
+        if program.is_deep and mode != tasks.EXACT:
+            amount, limit, unit = _find_worst_excess(program)
+            raise InvalidRequest(
+                f"the task's program has {amount:,} {unit}, and tolerant mode allows {limit:,}: use exact mode"
             )
-        if mode != tasks.EXACT:
-            raise InvalidRequest(f"{size}, and tolerant mode allows {limit:,}: use exact mode")
 
 
 def _find_worst_excess(program: CheckedProgram) -> tuple[int, int, str]:

@@ -7,22 +7,18 @@ from typing import TYPE_CHECKING, cast
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
-from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
+from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.matching.market import reserves_for
 from solvent.ml.submitter.pricing.block_space import validate_depth
 from solvent.ml.submitter.pricing.proxy_fees import find_limit_for_proxies
-from solvent.ml.submitter.tasks.results import MODEL
-from solvent.ml.training.precision.int8_programs import uses_int8
+from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Estimate, Options, Task, TaskSpec
 from solvent.runtime.pallets.tasks.minimum_prices import least_limit
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.tasks.required_version import UPLOADED_START
-from solvent.runtime.releases.quotes import NoOptions, price_as_of
-from solvent.runtime.vm.check import MAX_STEP_BYTES, UNBOUNDED_STEP
-from solvent.runtime.vm.operators_int8 import INT8_SINCE
+from solvent.runtime.releases.quotes import price_as_of
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -37,42 +33,14 @@ def market_of(client: Client) -> MarketParameters:
 
 
 def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_OPTIONS) -> Estimate:
-    """Return the chain's own estimate. Raises `InvalidRequest` if the network's runtime lacks what the task needs."""
+    """Return the chain's own estimate. Raises `UnsupportedRuntime`, so nothing is uploaded or paid without it."""
+    version = require_task_runtime(client)
     network = client.read(system.PARAMETERS)
-    version = client.read(system.RUNTIME_VERSION)
-    _validate_runtime_version(bundle, spec, version)
+    validate_depth((bundle.record.train, bundle.record.init), spec.mode)
     tasks.require_storable(spec, check_bytes(bundle.record.train), network.blobs)
     submission = encode(spec), bundle.record.train, bundle.record.init
-    try:
-        _, estimate = _price_once(version, submission, network, options)
-    except NoOptions as error:
-        raise InvalidRequest(str(error)) from None
+    _, estimate = _price_once(version, submission, network, options)
     return estimate
-
-
-def _validate_runtime_version(bundle: Bundle, spec: TaskSpec, version: int) -> None:
-    """Raise `InvalidRequest`, with a remedy, if a task uses a feature that is newer than the network's runtime."""
-    validate_depth((bundle.record.train, bundle.record.init), spec.mode, version)
-    uploaded = [] if spec.base else [name.removeprefix(MODEL) for name in bundle.start_layout]
-    if uploaded and version < UPLOADED_START.since:
-        names = f"{uploaded[0]} and others" if len(uploaded) > 1 else uploaded[0]
-        raise InvalidRequest(
-            f"this file uploads initial weights ({names}), which needs runtime version {UPLOADED_START.since}; "
-            f"this network runs {version}. Wait for its upgrade, or initialize them with INITIAL"
-        )
-    program = check_bytes(bundle.record.train)
-    if program.value_bytes > MAX_STEP_BYTES and version < UNBOUNDED_STEP.since:
-        divisor = -(-program.value_bytes // MAX_STEP_BYTES)
-        raise InvalidRequest(
-            f"a step's values have {program.value_bytes >> 30:,} GiB together, which needs runtime version "
-            f"{UNBOUNDED_STEP.since}; this network runs {version} and allows {MAX_STEP_BYTES >> 30} GiB. Wait for its "
-            f"upgrade, or divide the batch size or the sequence length by {divisor} or more"
-        )
-    if version < INT8_SINCE and uses_int8(program):
-        raise InvalidRequest(
-            f"int8 matmuls need runtime version {INT8_SINCE}; this network runs {version}. Wait for its upgrade, or "
-            'use matmul "float32"'
-        )
 
 
 def price_covering_fees(

@@ -7,7 +7,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from solvent.client import Client
-from solvent.connection.outdated_runtime import warn_of_outdated_runtime
 from solvent.ml import training
 from solvent.ml.submitter.errors import TaskTooLarge
 from solvent.ml.submitter.inputs.base_models import choose_reference
@@ -29,14 +28,14 @@ from solvent.ml.submitter.pricing.block_space import build_placeholder, require_
 from solvent.ml.submitter.pricing.cached_reads import with_cached_reads
 from solvent.ml.submitter.pricing.costs import price, price_covering_fees
 from solvent.ml.submitter.pricing.shorter_segments import shorten_segments
+from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.ml.submitter.pricing.task_terms import covers_proxies, options_for, spec_of
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.tasks.private_tasks import resolve_allowlist
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import ProgramError
-from solvent.runtime.pallets import system, tasks
+from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Estimate, Options, TaskSpec
-from solvent.runtime.vm.operators_widening import WIDENING_SINCE
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -76,22 +75,21 @@ def make_offer(
 
     :raises SolventError: The bundle does not match the task that it starts from, or does not fit in a block.
     """
+    require_task_runtime(client)  # it may wait for a block, which cached reads would never see
     client = with_cached_reads(client)
-    bundle = widen_if_needed(client, compiled, request)
+    bundle = widen_if_needed(compiled, request)
     bundle = choose_start(client, bundle, request.start)
-    validate_depth((bundle.record.train, bundle.record.init), request.mode, client.read(system.RUNTIME_VERSION))
+    validate_depth((bundle.record.train, bundle.record.init), request.mode)
     spec = spec_of(client, bundle, request)
     spec = mark_if_outdated(client, compiled.with_halves(bundle.halves), spec)  # this has its init program's format
     submission = build_placeholder(encode(spec), bundle.record.train, bundle.record.init)
-    require_block_space(client, submission, Options(recompute=wants_recomputation(client, bundle, spec)))
+    require_block_space(client, submission, Options(recompute=wants_recomputation(bundle, spec)))
     return offer_for(client, bundle, spec, request, worker_snapshot)
 
 
-def widen_if_needed(client: Client, bundle: Bundle, request: Request) -> Bundle:
-    """Return the bundle with float32 weights in tolerant mode, or if the network lacks half-precision weights."""
-    if request.mode == tasks.EXACT and client.read(system.RUNTIME_VERSION) >= WIDENING_SINCE:
-        return bundle
-    return bundle.with_halves({})
+def widen_if_needed(bundle: Bundle, request: Request) -> Bundle:
+    """Return the bundle with float32 weights in tolerant mode."""
+    return bundle if request.mode == tasks.EXACT else bundle.with_halves({})
 
 
 def drop_reports_if_needed(client: Client, bundle: Bundle, request: Request) -> Bundle:
@@ -107,7 +105,7 @@ def drop_reports_if_needed(client: Client, bundle: Bundle, request: Request) -> 
     spec = bundle.spec(training.bundle.Terms(precision=precision, tau_max=tau_max, **longest))
     submission = build_placeholder(encode(spec), bundle.record.train, bundle.record.init)
     try:
-        require_block_space(client, submission, Options(recompute=wants_recomputation(client, bundle, spec)))
+        require_block_space(client, submission, Options(recompute=wants_recomputation(bundle, spec)))
     except (TaskTooLarge, ProgramError):  # the second: the programs of a tolerant task's audits are too large
         return plain
     return bundle
@@ -117,8 +115,8 @@ def offer_for(
     client: Client, bundle: Bundle, spec: TaskSpec, request: Request, worker_snapshot: WorkerSnapshot | None = None
 ) -> Offer:
     """Price a spec with the options that a request asks for."""
+    require_task_runtime(client)  # it may wait for a block, which cached reads would never see
     client = with_cached_reads(client)
-    warn_of_outdated_runtime(client)
     options = options_for(client, bundle, spec, request)
     return offer_with_options(client, bundle, spec, options, request, worker_snapshot or take_worker_snapshot(client))
 
@@ -134,7 +132,7 @@ def offer_with_options(
 def _prefer_demandable(client: Client, spec: TaskSpec, pools: Pools, build_offer: Callable[[Pools], Offer]) -> Offer:
     """Return an offer whose demands leave the frozen tensors out, if its states fit a placement only then, and it would
     not wait for newer workers. Otherwise return the ordinary one."""
-    is_possible = pools.rules >= tasks.FROZEN_SINCE and spec.mode == tasks.EXACT and pools.allowlist is None
+    is_possible = spec.mode == tasks.EXACT and pools.allowlist is None
     if is_possible and pools.fits_only_without_frozen:
         narrower = pools.omitting_frozen()
         offer = build_offer(narrower)
@@ -188,7 +186,7 @@ def _size_offer(
     base_url, base_model_note = choose_reference(client, bundle, spec, needs, request.hosting, bool(request.readers))
     if base_url:  # it may need newer workers, but does not change the price
         needs = find_needs(client, bundle, spec, estimate, replace(options, base_url=base_url), pools)
-    needs = needs._replace(base_model=base_model_note, int8_saving=find_int8_saving(client, bundle, spec))
+    needs = needs._replace(base_model=base_model_note, int8_saving=find_int8_saving(bundle, spec))
     if spec.price_limit > requested_limit:
         is_for_stake = spec.price_limit == limit_for_stake
         needs = needs._replace(raised_limit=RaisedLimit(requested_limit, "stake" if is_for_stake else "fees"))

@@ -15,15 +15,14 @@ from solvent.runtime.crypto import public_key
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallets import balances, caps, system, tasks
 from solvent.runtime.pallets.proofs.witness import inner_steps
-from solvent.runtime.pallets.proxy import SINCE as PROXIES_SINCE
 from solvent.runtime.pallets.tasks import Estimate, Options, TaskSpec
 from solvent.runtime.pallets.tasks.minimum_prices import CALL_BYTES, VERIFYING
 from solvent.runtime.pallets.tasks.pricing import count_audited, replayed_gas
-from solvent.runtime.pallets.tasks.programs import check_weight, weigh_reading
+from solvent.runtime.pallets.tasks.programs import weigh_reading
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
 from solvent.runtime.parameters import PARTS
-from solvent.runtime.vm.check import DEEP, CheckedProgram
+from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 HASH_BYTES = 32
@@ -40,9 +39,6 @@ def find_limit_for_proxies(
     client: Client, program: CheckedProgram, spec: TaskSpec, estimate: Estimate, options: Options
 ) -> int:
     """Return the lowest price limit at which each audit that a task may get pays for its calls through a proxy."""
-    version = client.read(system.RUNTIME_VERSION)
-    if version < PROXIES_SINCE:
-        return 0
     network = client.read(system.PARAMETERS)
     multiplier = max(client.read(MULTIPLIER), PARTS)  # one below 1 may rise before the audit
 
@@ -51,7 +47,7 @@ def find_limit_for_proxies(
         return fee_at(network.fees, multiplier, call.length, weight)
 
     audit_fees = sum(map(price, _list_audit_calls(spec, options)))
-    report_fee = price(_measure_report(program, spec, network.market, version)) if spec.mode == tasks.TOLERANT else 0
+    report_fee = price(_measure_report(program, spec, network.market)) if spec.mode == tasks.TOLERANT else 0
 
     # A verifier is paid for what it replays. That is least with the last segment, which may be short.
     end = tasks.segment_count(spec)
@@ -80,17 +76,14 @@ def _list_audit_calls(spec: TaskSpec, options: Options) -> list[_Call]:
     ]
 
 
-def _measure_report(program: CheckedProgram, spec: TaskSpec, market: MarketParameters, version: int) -> _Call:
+def _measure_report(program: CheckedProgram, spec: TaskSpec, market: MarketParameters) -> _Call:
     """Return the call that reports on one segment of a tolerant task. It pays for opening the task's programs."""
     roots = len(program.state) * (3 + market.noise_replays)  # of the start, both ends and each noisy replay
     derived = derive_programs(spec, program, market.noise_replays)
     weight = CALLS["reports.submit"] + roots * CALLS["reports.submit.root"]
     programs = (program, *(derived.checked if derived else ()))
-    if version < DEEP.since:  # such a chain has no index, and checks them again
-        weight += sum(check_weight(checked.encoded_bytes, checked.distinct_nodes) for checked in programs)
-    else:
-        weight += sum(weigh_reading(checked.summary) for checked in programs)
-        weight += CALLS["tasks.program.tensor"] * len(program.state)
+    weight += sum(weigh_reading(checked.summary) for checked in programs)
+    weight += CALLS["tasks.program.tensor"] * len(program.state)
     return _Call(CALL_BYTES + roots * HASH_BYTES, weight)
 
 

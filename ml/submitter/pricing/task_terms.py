@@ -147,18 +147,10 @@ def allow_time(client: Client, bundle: Bundle, spec: TaskSpec, request: Request 
 
 def options_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) -> Options:
     """Return the chain's options for a request. An offer may add the base model's URL."""
-    is_full = request.assurance == tasks.FULL
-    version = client.read(system.RUNTIME_VERSION)
-    if (is_full or request.deterred) and version < tasks.OPTIONS_SINCE:
-        argument = "`assurance=full`" if is_full else "`value`"
-        raise InvalidRequest(
-            f"{argument} needs runtime version {tasks.OPTIONS_SINCE}, and this network runs version {version}. Until "
-            "its upgrade, raise `audits` or `verifiers`"
-        )
     options = choose_deadline_options(client, bundle, spec, request.min_speed)
     return replace(
         options,
-        full_audit=is_full,
+        full_audit=request.assurance == tasks.FULL,
         challenge_blocks=_choose_challenge_window(client, bundle, spec, options, request.challenge_blocks),
         # The user's `value` (--value) is the chain's `deterred`: what tampering might gain. The chain's own `value` is
         # something else: what a refuted proof costs the submitter. No request sets that; a run does, for a task that

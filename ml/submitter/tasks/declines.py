@@ -73,8 +73,6 @@ def count_other_solvers(client: Client, task_id: bytes, task: Task) -> int:
     barred = (task.submitter, *task.excluded, *task.reviewers)
     eligibility = Eligibility(state, _build_job(state, task_id, task), system.NUMBER.get(state), barred)
     no_obstacles = {None, Reason.BUSY, Reason.CHANGED}
-    if system.RUNTIME_VERSION.get(state) < CONSENT_SINCE:  # these runtimes do not ask whether it takes private tasks
-        no_obstacles.add(Reason.PRIVATE)
     roster = workers.roster(state, workers.SOLVER)
     solvers = [workers.require_worker(state, account, workers.SOLVER) for account in roster]
     return sum(eligibility.find_reason(solver) in no_obstacles for solver in solvers)

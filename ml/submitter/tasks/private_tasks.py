@@ -26,7 +26,7 @@ from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.proven import measure_clock, read_proven
 from solvent.proxies import get_worker_key
 from solvent.runtime.crypto import KeyFormatError, from_ss58, to_ss58
-from solvent.runtime.pallets import caps, groups, system, workers
+from solvent.runtime.pallets import caps, groups, workers
 from solvent.runtime.pallets.tasks.private import PRIVATE_SINCE
 from solvent.runtime.pallets.workers.consent import takes_private
 from solvent.text_files import UnreadableFile, read_text_file
@@ -66,8 +66,6 @@ def resolve_allowlist(client: Client, named: Sequence[str], submitter: bytes = b
     """Resolve addresses, or one group's name, to an allowlist; None for a public task. Raises `InvalidRequest`."""
     if not named:
         return None
-    if client.read(system.RUNTIME_VERSION) < PRIVATE_SINCE:
-        raise InvalidRequest(f"`readers` needs runtime version {PRIVATE_SINCE}; this network runs an older one")
     group_name = get_group_name(named)
     if group_name:
         # An estimate has no submitter, and encrypts nothing. `list_remaining_workers` drops former members.

@@ -41,7 +41,6 @@ from solvent.runtime.pallets.tasks.storage import (
     PROVED,
     TRAINING,
 )
-from solvent.runtime.pallets.workers import presence
 
 AUDIT_STAGES = {"opened": "replaying", "sealed": "committed", "called": "revealing", "confirmed": "refuted the proof"}
 """Plain words for the statuses of audits that need them."""
@@ -409,8 +408,6 @@ class Watcher:
 
     def _can_be_silent(self) -> bool:
         """Return whether the chain watches its workers. Elsewhere, asking the node would be a wasted call."""
-        if self._reader.read(system.RUNTIME_VERSION) < presence.SINCE:
-            return False
         return not self._reader.read(system.PARAMETERS).block.instant_finality
 
     def _diagnose(self, task_id: bytes, snapshot: Snapshot | None) -> Snapshot | None:
