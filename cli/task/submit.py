@@ -53,7 +53,7 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
     public_name = called or ""
     with Client(url) as client:
         if called is not None:
-            require_public_name(client, called)
+            require_public_name(called)
         allowlist = resolve_allowlist(client, request.readers, account_of(secret_key))
         sizes = options["steps"], options["batch_size"]
         create = partial(Run.create, secret_key, client, file, SINGLE, request, public_name, *sizes)

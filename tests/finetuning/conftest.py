@@ -35,6 +35,6 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def notebook(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
-    with closing(Notebook(tmp_path, monkeypatch, getattr(request, "param", 0))) as opened:
+def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    with closing(Notebook(tmp_path, monkeypatch)) as opened:
         yield opened

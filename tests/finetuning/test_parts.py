@@ -137,7 +137,6 @@ def test_early_stopping_pays_for_no_further_part_and_loads_the_best(
     assert find_task("Net", notebook.client, for_weights=True) == best
 
 
-@pytest.mark.parametrize("notebook", [2], ids=["sealed"], indirect=True)
 def test_the_limit_covers_all_parts_and_an_interrupted_call_pays_once(
     notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -157,7 +156,6 @@ def test_the_limit_covers_all_parts_and_an_interrupted_call_pays_once(
     solvent.train(trainer, **notebook.terms)
     assert len(notebook.tasks) == 3
     assert_alike(trainer, plain, ("eval_loss", "learning_rate"))
-    assert "Every step's loss needs runtime version 4" in capsys.readouterr().out
 
 
 @pytest.mark.thorough

@@ -283,7 +283,6 @@ def test_a_training_that_was_paid_without_reports_is_found(notebook: Notebook, m
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("notebook", [6], indirect=True)
 def test_a_program_at_a_limit_loses_its_reports(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
     config = find_loop(build_sft(**UNCLIPPED)).record(compare=False)
     bundle = compile_task(config, Path("task"))

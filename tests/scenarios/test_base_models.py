@@ -40,6 +40,7 @@ from solvent.runtime import codec
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import blobs, system, tasks, workers
+from solvent.runtime.releases.versions import newest_sealed
 from tests.node.blobs.stores import wait
 from tests.scenarios.frozen_task import FOR_SOME
 from tests.scenarios.holder_markets import market_with_holders
@@ -226,13 +227,6 @@ def test_a_private_task_does_not_contact_the_hub(bundle: Bundle, hub: Hub, marke
     assert (offer.options.base_url, hub.site.seen) == ("", [])
 
 
-def test_a_chain_of_version_2_gets_the_upload(bundle: Bundle, hub: Hub, tmp_path: Path) -> None:
-    market = start_development(tmp_path, 2).market
-    assert "needs runtime version 4" in make_offer(market.chain, bundle, ask(hub)).needs.base_model
-    market.run_to_status(submit(market.chain, bundle, ask(hub)), "settled")
-    assert hub.site.seen == []
-
-
 def test_workers_of_earlier_releases_are_not_drawn(bundle: Bundle, hub: Hub, market: Market) -> None:
     market.verifier("//Verifier2")
     market.solver("//Solver2", price=1)
@@ -322,7 +316,7 @@ def test_shards_refer_to_the_base_within_their_quote(bundle: Bundle, hub: Hub, m
 
 
 def test_the_certificate_names_the_base(bundle: Bundle, hub: Hub, tmp_path: Path) -> None:
-    site = start_development(tmp_path, 4)  # its workers may not reach the hub
+    site = start_development(tmp_path, newest_sealed())  # its workers may not reach the hub
     name = submit(site.market.chain, bundle, ask(hub))
     site.market.chain.blobs |= {bundle.start_roots[key]: array.tobytes() for key, array in bundle.start.items()}
     site.market.run_to_status(name, "settled")

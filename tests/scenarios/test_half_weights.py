@@ -74,14 +74,11 @@ def count_large(*folders: Path) -> int:
     return len({one.st_ino for one in files if one.st_size >= BASE.nbytes})
 
 
-@pytest.mark.parametrize(("version", "dtype"), [(0, torch.bfloat16), (2, torch.float32)], ids=["draft", "version 2"])
-def test_the_model_is_trained_returned_and_certified(
-    version: int, dtype: torch.dtype, bundle: Bundle, tmp_path: Path
-) -> None:
-    site = start_development(tmp_path / "site", version)
+def test_the_model_is_trained_returned_and_certified(bundle: Bundle, tmp_path: Path) -> None:
+    site = start_development(tmp_path / "site")
     trained = certify(site, bundle, folder := tmp_path / "model")
     for model in (trained.model(), load_file(folder / "model.safetensors")):
-        assert model["0.weight"].dtype == dtype
+        assert model["0.weight"].dtype == torch.bfloat16
         assert torch.equal(model["0.weight"].float(), BASE.float())
     module = trained.load_into(run_source()["build"]()[0])
     assert {one.dtype for one in module.parameters()} == {torch.bfloat16}

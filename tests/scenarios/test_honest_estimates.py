@@ -32,18 +32,17 @@ SMALL = TaskTerms(fee=10 * TOKEN)
 FULL = TaskTerms(fee=100 * TOKEN, full_audit=True, audits=1)
 """One verifier would have to lock more than the default bond."""
 DRAFT = system.RULES_VERSION
-VERSIONS = pytest.mark.parametrize("version", [4, DRAFT])
 
 pytestmark = pytest.mark.extended
 
 
 @contextmanager
 def open_market(
-    version: int,
     verifiers: Sequence[str] = VERIFIERS[:5],
     preset: str = "testnet",
     price: int = FULL.limit,
     faster: int = 20,
+    version: int = DRAFT,
 ) -> Iterator[PalletMarket]:
     """Open a market whose honest verifiers have the default bond."""
     people = dict.fromkeys((SUBMITTER, SOLVER, CHEAT, ACCOMPLICE, *VERIFIERS, *HOLDERS), 100_000 * TOKEN)
@@ -88,9 +87,8 @@ def add_undeclared(market: PalletMarket, name: str, strategy: str = "honest", st
 
 
 @pytest.mark.thorough
-@VERSIONS
-def test_an_accomplice_with_the_only_large_bond_audits_about_its_share(version: int) -> None:
-    with open_market(version, VERIFIERS, "mainnet") as market:
+def test_an_accomplice_with_the_only_large_bond_audits_about_its_share() -> None:
+    with open_market(VERIFIERS, "mainnet") as market:
         market.solver(CHEAT, "corrupt", step=38, bond=5_000 * TOKEN)
         market.verifier(ACCOMPLICE, "accomplice", accomplice_of=CHEAT, bond=1_200 * TOKEN)
         market.step()
@@ -99,7 +97,6 @@ def test_an_accomplice_with_the_only_large_bond_audits_about_its_share(version: 
         for salt in range(6):
             order, guarantee = estimate(market, FULL._replace(salt=salt))
             assert order.spec.verifiers == 2
-            assert guarantee.pool is not None
             assert (guarantee.pool.verifiers, guarantee.pool.share, guarantee.warnings) == (21, PARTS, [])
             assert 0.79 * PARTS < guarantee.assurance.detection < 0.8 * PARTS
             paid += play_attempt(market, send(market, order)).status == "settled"
@@ -107,10 +104,9 @@ def test_an_accomplice_with_the_only_large_bond_audits_about_its_share(version: 
         assert market.wealth(CHEAT) < before - 1_000 * TOKEN
 
 
-@VERSIONS
-def test_a_task_that_only_one_bond_can_audit_is_possible_and_promises_nothing(version: int) -> None:
+def test_a_task_that_only_one_bond_can_audit_is_possible_and_promises_nothing() -> None:
     plan = FULL._replace(fee=350 * TOKEN, segments=1, audits=1)
-    with open_market(version, VERIFIERS) as market:
+    with open_market(VERIFIERS) as market:
         market.solver(SOLVER, bond=50_000 * TOKEN)
         market.verifier(ACCOMPLICE, bond=4_000 * TOKEN)
         market.verifier(CHEAT, bond=DEFAULT_BOND)
@@ -129,14 +125,14 @@ def test_a_task_that_only_one_bond_can_audit_is_possible_and_promises_nothing(ve
 
 
 def test_a_chance_of_zero_is_not_worded_as_a_promise() -> None:
-    with open_market(DRAFT, VERIFIERS[:1], price=SMALL.limit) as market:
+    with open_market(VERIFIERS[:1], price=SMALL.limit) as market:
         market.solver(SOLVER)
         _, guarantee = estimate(market, SMALL._replace(full_audit=True, audits=1, verifiers=3))
     assert "if its verifiers are honest, and as low as 0% if" in guarantee.assurance.text
 
 
 def test_without_a_warning_one_sentence_says_how_well_the_work_is_checked() -> None:
-    with open_market(DRAFT, VERIFIERS, price=SMALL.limit) as market:
+    with open_market(VERIFIERS, price=SMALL.limit) as market:
         market.solver(SOLVER)
         _, sampled = estimate(market, SMALL)
         _, full = estimate(market, SMALL._replace(audits=SMALL.segments))
@@ -150,17 +146,16 @@ def test_without_a_warning_one_sentence_says_how_well_the_work_is_checked() -> N
 
 
 def test_no_full_audit_is_recommended_for_a_tolerant_task() -> None:
-    with open_market(DRAFT, VERIFIERS, price=SMALL.limit) as market:
+    with open_market(VERIFIERS, price=SMALL.limit) as market:
         market.solver(SOLVER)
         _, exact = estimate(market, SMALL)
     tolerant = dataclasses.replace(exact, spec=replace(exact.spec, mode=tasks.TOLERANT))
     assert summarize_guarantees([tolerant], "FULL")[0].endswith("but no tampering within the tolerance.")
 
 
-@VERSIONS
-def test_a_value_is_deterred_in_a_pool_that_a_price_has_narrowed(version: int) -> None:
+def test_a_value_is_deterred_in_a_pool_that_a_price_has_narrowed() -> None:
     plan = SMALL._replace(deterred=50 * TOKEN)
-    with open_market(version, VERIFIERS[:2], price=SMALL.limit) as market:
+    with open_market(VERIFIERS[:2], price=SMALL.limit) as market:
         market.solver(SOLVER)
         _, wide = estimate(market, plan)
         market.verifier(ACCOMPLICE, price=2 * SMALL.limit, bond=3_000 * TOKEN)
@@ -179,7 +174,7 @@ def test_a_value_is_deterred_in_a_pool_that_a_price_has_narrowed(version: int) -
 def test_no_chance_is_promised_where_colluding_verifiers_can_have_the_draw_repeated(
     outside: int, detection: int
 ) -> None:
-    with open_market(DRAFT, VERIFIERS[:3], price=SMALL.limit) as market:
+    with open_market(VERIFIERS[:3], price=SMALL.limit) as market:
         market.solver(SOLVER)
         market.verifier(CHEAT, price=2 * SMALL.limit, bond=outside * TOKEN)
         order, guarantee = estimate(market, SMALL)
@@ -195,10 +190,9 @@ def test_no_chance_is_promised_where_colluding_verifiers_can_have_the_draw_repea
         assert proofs.SHORTAGES.contains(market.state, order.task) == (detection == 0)
 
 
-@VERSIONS
-def test_a_value_is_deterred_for_a_solver_that_trains_nothing_and_hopes_for_its_accomplice(version: int) -> None:
+def test_a_value_is_deterred_for_a_solver_that_trains_nothing_and_hopes_for_its_accomplice() -> None:
     plan = SMALL._replace(full_audit=True, audits=1, deterred=50 * TOKEN)
-    with open_market(version, price=SMALL.limit) as market:
+    with open_market(price=SMALL.limit) as market:
         market.solver(SOLVER)
         order, guarantee = estimate(market, plan)
         priced = market.task(send(market, order)).estimate
@@ -210,7 +204,7 @@ def test_a_value_is_deterred_for_a_solver_that_trains_nothing_and_hopes_for_its_
 
 def test_small_bonds_that_could_join_the_pool_lower_the_chance_of_its_last_share() -> None:
     plan = SMALL._replace(full_audit=True, audits=1, verifiers=3)
-    with open_market(DRAFT, (), price=SMALL.limit) as market:
+    with open_market((), price=SMALL.limit) as market:
         for name in VERIFIERS[:8]:
             market.verifier(name, bond=10 * DEFAULT_BOND)
         assert estimate(market, plan)[1].assurance.detection == 0.8 * PARTS
@@ -221,7 +215,7 @@ def test_small_bonds_that_could_join_the_pool_lower_the_chance_of_its_last_share
 
 
 def test_segments_are_not_shortened_if_a_solver_has_no_space_for_more_checkpoints() -> None:
-    with open_market(DRAFT) as market:
+    with open_market() as market:
         market.solver(SOLVER)
         assert estimate(market, FULL, states_interval=False)[0].spec.checkpoint_interval == 2
         market.set_conduct(SOLVER, offline=True)
@@ -231,15 +225,14 @@ def test_segments_are_not_shortened_if_a_solver_has_no_space_for_more_checkpoint
 
 
 def test_a_sampled_audit_is_split_without_replaying_less() -> None:
-    with open_market(DRAFT) as market:
+    with open_market() as market:
         order, guarantee = estimate(market, TaskTerms(fee=500 * TOKEN, audits=3))
         assert (order.spec.audits, order.spec.verifiers) == (1, 3)
-        assert guarantee.pool is not None
         assert guarantee.pool.share == PARTS
 
 
 def test_an_audit_is_not_split_for_small_bonds_that_would_get_most_shares() -> None:
-    with open_market(DRAFT, VERIFIERS[:4]) as market:
+    with open_market(VERIFIERS[:4]) as market:
         market.verifier(ACCOMPLICE, bond=16_000 * TOKEN)
         order, guarantee = estimate(market, FULL)
         assert (order.spec.verifiers, guarantee.assurance.detection) == (1, 0.75 * PARTS)
@@ -247,7 +240,7 @@ def test_an_audit_is_not_split_for_small_bonds_that_would_get_most_shares() -> N
 
 @pytest.mark.parametrize("has_proof", [False, True], ids=["before its solver is drawn", "after its proof"])
 def test_a_task_waits_for_the_pool_of_its_estimate_and_says_so(has_proof: bool) -> None:
-    with open_market(DRAFT, price=SMALL.limit) as market:
+    with open_market(price=SMALL.limit) as market:
         market.solver(SOLVER)
         order, guarantee = estimate(market, SMALL)
         assert "Below 2,500 SOLV the task waits for more verifiers" in guarantee.sentences[-1]
@@ -274,16 +267,15 @@ def test_a_task_waits_for_the_pool_of_its_estimate_and_says_so(has_proof: bool) 
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(("version", "preset"), [(6, "testnet"), (DRAFT, "dev")])
-def test_an_estimate_does_not_mention_lapses_where_there_are_none(version: int, preset: str) -> None:
-    with open_market(version, VERIFIERS[:1], preset, SMALL.limit, faster=1) as market:
+def test_an_estimate_does_not_mention_lapses_where_there_are_none() -> None:
+    with open_market(VERIFIERS[:1], "dev", SMALL.limit, faster=1) as market:
         _, guarantee = estimate(market, SMALL)
         assert "the task waits" in guarantee.sentences[-1]
         assert "lapse" not in guarantee.sentences[-1]
 
 
 def test_lapsed_verifiers_end_the_wait_as_estimated_and_still_count_as_colluding() -> None:
-    with open_market(DRAFT, price=SMALL.limit, faster=1) as market:
+    with open_market(price=SMALL.limit, faster=1) as market:
         order, before = estimate(market, SMALL)
         assert "the audit may go ahead below 2,500 SOLV without that wait" in before.sentences[-1]
         send(market, order)
@@ -293,7 +285,6 @@ def test_lapsed_verifiers_end_the_wait_as_estimated_and_still_count_as_colluding
         market.solver(SOLVER)
 
         _, after = estimate(market, SMALL._replace(salt=1))
-        assert after.pool is not None
         assert (after.pool.verifiers, after.pool.all_verifiers) == (2, 5)
         # The fifth of all stake that may collude is half of this pool.
         assert after.risk.detection == after.honest_detection // 2
@@ -306,16 +297,15 @@ def test_lapsed_verifiers_end_the_wait_as_estimated_and_still_count_as_colluding
         assert market.number < 2 * LEASE_BLOCKS
 
 
-@VERSIONS
 @pytest.mark.parametrize("is_declared", [True, False])
-def test_a_cheat_that_withholds_a_state_is_slashed_or_not_drawn(version: int, is_declared: bool) -> None:
+def test_a_cheat_that_withholds_a_state_is_slashed_or_not_drawn(is_declared: bool) -> None:
     false_segment = 5
 
     def withhold(_: str, call: Record) -> Record | None:
         return None if isinstance(call, disputes.PlaceState) and call.segment == false_segment else call
 
     plan = SMALL._replace(audits=10)
-    with open_market(version, VERIFIERS[:1], price=SMALL.limit) as market:
+    with open_market(VERIFIERS[:1], price=SMALL.limit) as market:
         market.solver(CHEAT, "corrupt", step=4 * false_segment - 2, bond=90_000 * TOKEN)
         market.set_conduct(CHEAT, shares=False, filter=withhold, declares=None if is_declared else 0)
         market.solver(SOLVER, bond=DEFAULT_BOND)
@@ -330,9 +320,8 @@ def test_a_cheat_that_withholds_a_state_is_slashed_or_not_drawn(version: int, is
                 assert (record.status, record.solver, record.attempt) == ("settled", account(SOLVER), 1)
 
 
-@VERSIONS
-def test_no_chance_is_promised_for_a_state_that_is_too_large_to_be_demanded(version: int) -> None:
-    with open_market(version, VERIFIERS[:1], price=SMALL.limit, faster=100) as market:
+def test_no_chance_is_promised_for_a_state_that_is_too_large_to_be_demanded() -> None:
+    with open_market(VERIFIERS[:1], price=SMALL.limit, faster=100) as market:
         market.solver(CHEAT)
         market.set_conduct(CHEAT, trains=False, shares=False)
         assert estimate(market, SMALL)[1].assurance.detection > 0
@@ -350,9 +339,8 @@ def test_no_chance_is_promised_for_a_state_that_is_too_large_to_be_demanded(vers
             order_as_client(market, SUBMITTER, SMALL._replace(deterred=TOKEN))
 
 
-@pytest.mark.parametrize("version", [2, 4, DRAFT])
-def test_a_network_of_undeclared_solvers_trains_with_no_stake_promised(version: int) -> None:
-    with open_market(version, VERIFIERS[:1], price=SMALL.limit) as market:
+def test_a_network_of_undeclared_solvers_trains_with_no_stake_promised() -> None:
+    with open_market(VERIFIERS[:1], price=SMALL.limit) as market:
         add_undeclared(market, SOLVER)
         order, guarantee = estimate(market, SMALL)
         assert (guarantee.assurance.loss, guarantee.assurance.deterred) == (0, 0)
@@ -362,9 +350,8 @@ def test_a_network_of_undeclared_solvers_trains_with_no_stake_promised(version: 
         assert play_attempt(market, send(market, order)).status == "settled"
 
 
-@VERSIONS
-def test_a_task_that_was_promised_a_stake_says_that_it_lacks_such_a_solver(version: int) -> None:
-    with open_market(version, VERIFIERS[:1], price=SMALL.limit) as market:
+def test_a_task_that_was_promised_a_stake_says_that_it_lacks_such_a_solver() -> None:
+    with open_market(VERIFIERS[:1], price=SMALL.limit) as market:
         market.solver(SOLVER)
         add_undeclared(market, CHEAT)
         order, _ = estimate(market, SMALL)
@@ -380,7 +367,7 @@ def test_a_task_that_was_promised_a_stake_says_that_it_lacks_such_a_solver(versi
 def test_free_demands_for_wide_states_cost_an_honest_solver_nothing(has_proxy: bool) -> None:
     segments = 48
     plan = FULL._replace(fee=7 * TOKEN, segments=segments, interval=2, tensors=800, training_blocks=500)
-    with open_market(DRAFT, VERIFIERS[:1], "mainnet", price=1) as market:
+    with open_market(VERIFIERS[:1], "mainnet", price=1) as market:
         market.patience = 20_000
         if has_proxy:
             market.use_proxy(SOLVER, cap=DEFAULT_BOND)
@@ -408,13 +395,17 @@ def test_free_demands_for_wide_states_cost_an_honest_solver_nothing(has_proxy: b
 
 def measure_cost(version: int, plan: TaskTerms, bond: int, by_client: bool, states_interval: bool = False) -> int:
     """Return all that leaves the submitter's account for an honest task, transaction fees and holders included."""
-    with open_market(version, (), "mainnet", plan.limit) as market:
+    with open_market((), "mainnet", plan.limit, version=version) as market:
         market.solver(SOLVER)
         for name in VERIFIERS[:3]:
             market.verifier(name, bond=bond)
-        order, _ = estimate(market, plan, states_interval)
+        if by_client:
+            order, _ = estimate(market, plan, states_interval)
+        else:
+            market.play(lambda: False, 5)
+            order = market.order(SUBMITTER, plan)
         before = market.wealth(SUBMITTER)
-        market.run_to_status(send(market, order if by_client else market.order(SUBMITTER, plan)), "settled")
+        market.run_to_status(send(market, order), "settled")
         return before - market.wealth(SUBMITTER)
 
 

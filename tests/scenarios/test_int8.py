@@ -14,13 +14,11 @@ from solvent.cli.output import Printer
 from solvent.ml.adversaries.cheats import solver_strategy
 from solvent.ml.exact import kernels
 from solvent.ml.submitter import Request
-from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from tests.scenarios.half_weights_task import client_of, compile_source, start_market, submit
-from tests.solvent.certificates.chains import start_development
 from tests.support.chain import account
 from tests.support.task_sources import INT8_TASK
 
@@ -92,8 +90,3 @@ def test_the_estimate_mentions_the_saving_only_where_the_task_can_have_it(bundle
     assert 1 - cheaper.estimate.gas / offer.estimate.gas == pytest.approx(offer.needs.int8_saving, abs=0.03)
     with pytest.raises(ProgramError, match="int8 matmuls need exact mode"):
         make_offer(client, bundle, Request(mode=tasks.TOLERANT))
-
-    released = client_of(start_development(tmp_path / "released", 2).market)
-    assert not make_offer(released, usual, REQUEST).needs.int8_advice
-    with pytest.raises(InvalidRequest, match="int8 matmuls need runtime version 4; this network runs 2"):
-        make_offer(released, bundle, REQUEST)

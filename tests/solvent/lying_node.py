@@ -18,7 +18,7 @@ class Node:
     """A node's methods without a socket, whose answers pass through ``lie``. Mutable."""
 
     def __init__(self, ledger: Any, genesis: dict[str, Any]) -> None:
-        self.view: Any = SimpleNamespace(ledger=ledger, genesis=genesis)
+        self.view: Any = SimpleNamespace(rules_heard=dict, ledger=ledger, genesis=genesis)
         self.lie: Lie = lambda method, params, result: result
 
     def call(self, method: str, *params: Any) -> Any:

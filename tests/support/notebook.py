@@ -32,8 +32,12 @@ class _WithProofs(TurnTakingClient):
         self.finalized_hash = node.finalized_hash
 
     def call(self, method: str, *params: Any) -> Any:
-        is_for_proof = method.startswith("grandpa_") or method in ("chain_getGenesis", "chain_getBlockHash")
-        return self._node.call(method, *params) if is_for_proof else super().call(method, *params)
+        is_served = method.startswith("grandpa_") or method in (
+            "chain_getGenesis",
+            "chain_getBlockHash",
+            "system_rules",
+        )
+        return self._node.call(method, *params) if is_served else super().call(method, *params)
 
 
 class Notebook:

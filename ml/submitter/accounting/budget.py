@@ -188,7 +188,7 @@ def price_demand(client: Client, task_id: bytes) -> int:
         size -= sum(kind.bytes for (_, _, kind), root in zip(program.state, frozen, strict=True) if root)
 
     holders_pay = blobs.pot_for(network.blobs, size)
-    version = max(client.read(system.RUNTIME_VERSION), DEMANDS_VERSION)  # earlier runtimes have no such price
+    version = max(client.read(system.RUNTIME_VERSION), DEMANDS_VERSION)  # models are fetched on any runtime
     delivery_price = as_of(version, disputes.compute_delivery_price)(network, task, holders_pay)
     demand = disputes.DemandState(task_id, tasks.segment_count(task.spec), b"")
     return holders_pay + delivery_price + _price_answer(client, demand)
@@ -264,8 +264,7 @@ def measure_submission(
     distinct_nodes = sum(check_bytes(program).distinct_nodes for program in (train, init) if program)
     version = client.read(system.RUNTIME_VERSION)
     weight = as_of(version, tasks.weigh_submission)(placeholder, distinct_nodes)
-    if version >= tasks.OPTIONS_SINCE:  # nearly every task then has requirements
-        weight += as_of(version, tasks.weigh_options)(placeholder, options)
+    weight += as_of(version, tasks.weigh_options)(placeholder, options)  # nearly every task has requirements
 
     allowlist = resolve_allowlist(client, request.readers)
     if allowlist:

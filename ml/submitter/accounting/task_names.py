@@ -20,7 +20,7 @@ from solvent.ml.submitter import migrations
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.runtime.pallets import system, tasks
+from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
 
 Stored = TypeVar("Stored")
@@ -220,14 +220,7 @@ def list_names(client: Client) -> dict[bytes, str]:
 # --- Public names
 
 
-def require_public_name(client: Client, name: str) -> None:
+def require_public_name(name: str) -> None:
     """Raise `InvalidRequest` if the chain would reject a name, before anything is paid."""
     if not is_name(name):
         raise InvalidRequest(f"`name` is {name!r}; it must be 1 to {MAXIMUM_NAME} printable ASCII characters")
-    if not is_public(client, name):
-        raise InvalidRequest(f"`name` needs runtime version {tasks.NAMES_SINCE}; omit it to keep a local name only")
-
-
-def is_public(client: Client, name: str) -> bool:
-    """Return whether the chain would accept a name."""
-    return is_name(name) and client.read(system.RUNTIME_VERSION) >= tasks.NAMES_SINCE

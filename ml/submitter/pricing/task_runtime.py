@@ -55,4 +55,5 @@ def _wait_for_due_upgrade(client: Client) -> None:
 
 
 def _takes_tasks(version: int) -> bool:
-    return version == newest_sealed() or system.is_draft(version)
+    """Return whether a version is the newest sealed one, or a draft by its own number or the one that it will get."""
+    return newest_sealed() <= version <= system.RULES_VERSION or system.is_draft(version)

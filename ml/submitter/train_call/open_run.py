@@ -19,7 +19,6 @@ from operator import attrgetter
 
 from solvent.ml.submitter.accounting.budget import has_calls_in_mempool
 from solvent.ml.submitter.accounting.journal import EntryState, Journal, find_run, read_plan
-from solvent.ml.submitter.accounting.task_names import is_public
 from solvent.ml.submitter.engine.adoption import adopt_task
 from solvent.ml.submitter.launch.cost_cap import choose_limit, fit_quote
 from solvent.ml.submitter.plan import CheckpointStops, Single, Stops
@@ -41,6 +40,7 @@ from solvent.ml.submitter.train_call.reuse.stored_tasks import LOST, decode_spec
 from solvent.ml.submitter.train_call.trainers.division import divide_loop, has_stops_of
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.tasks.names import is_name
 
 WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scalars_root")
 """The fields of a spec that follow from its bundle. Two specs that agree in them need the same uploads."""
@@ -194,6 +194,6 @@ def _choose_public_name(run: Run, requested: RequestedTraining) -> str:
     last_round = len(run.quote.rounds) - 1
     last_job = run.quote.rounds[last_round][0].job
     longest_name = requested.name + run.builder.name(last_job, last_round)
-    if requested.is_named and is_public(run.client, longest_name):
+    if requested.is_named and is_name(longest_name):
         return requested.name
     return ""

@@ -24,6 +24,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import balances, proofs, session, staking, system, workers
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.versions import newest_version
+from tests.scenarios.real_nodes import wait
 from tests.support.network import running_network
 from tests.support.node import running_node
 
@@ -154,15 +155,16 @@ def test_a_worker_is_set_up_for_an_existing_account_with_from(tmp_path: Path) ->
 
 
 @pytest.mark.extended
-def test_without_proxies_a_worker_gets_its_accounts_key(tmp_path: Path, sealed_only: None) -> None:
+def test_without_proxies_no_worker_key_is_written(tmp_path: Path, sealed_only: None) -> None:
     owner, out = tmp_path / "owner.key", tmp_path / "worker.key"
     genesis = development_genesis() | {"upgrades": {"2": 1, "4": 10**6}}
     with running_node(tmp_path / "node", genesis=genesis, faucet=FAUCET, seal_seconds=0.1) as (_, client):
-        done = run(client.url, "setup", "worker", "solver", owner, "--out", out)
-        assert client.read(balances.ACCOUNTS, from_ss58(done["account"])).free == FAUCET_AMOUNT
-    assert (done["risk"]["total"], done["risk"]["capped"]) == (str(FAUCET_AMOUNT), False)
-    assert "this chain has no proxies" in done["risk"]["text"]
-    assert out.read_text() == owner.read_text()
+        wait(lambda: client.head().number > 0)
+        done = CliRunner().invoke(
+            solvent, ["setup", "worker", "solver", str(owner), "--out", str(out), "--url", client.url]
+        )
+    assert "need runtime version 4" in done.output + str(done.exception)
+    assert not out.exists()
 
 
 @pytest.mark.story

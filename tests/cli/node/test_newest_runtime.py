@@ -18,8 +18,6 @@ from solvent.chain.storage.db import Database
 from solvent.cli.chains import PINNED, load_chain, load_chain_for, pin_genesis
 from solvent.cli.node.main import warn_of_outdated_runtime
 from solvent.cli.root import solvent
-from solvent.client import Client
-from solvent.connection import outdated_runtime
 from solvent.ml.workers.service.session import Session, run
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.node import networks
@@ -138,9 +136,7 @@ def test_a_node_warns_unless_the_newest_runtime_is_active_or_scheduled(
 @pytest.mark.parametrize(
     ("version", "blocks", "warnings"), [(2, 1, 1), (newest_sealed(), 1, 0), (newest_sealed(), 0, 0)]
 )
-def test_a_worker_and_a_submitter_warn_once(
-    caplog: pytest.LogCaptureFixture, version: int, blocks: int, warnings: int
-) -> None:
+def test_a_worker_warns_once(version: int, blocks: int, warnings: int) -> None:
     chain = LedgerConnection({}, rules=version)
     chain.skip(blocks)
     log = EventLog("solver", stream=io.StringIO())
@@ -148,9 +144,3 @@ def test_a_worker_and_a_submitter_warn_once(
     session = Session(chain, secret_key_of("//Solver"), Path(), log, InlineJobs(), stopped=lambda: not turns)
     run(cast(Any, SimpleNamespace(session=session, turn=turns.pop)))
     assert log.names().count("runtime_outdated") == warnings
-
-    outdated_runtime._warn_once.cache_clear()
-    client = cast(Client, SimpleNamespace(read=chain.read, genesis_hash=lambda: chain.ledger.genesis_hash))
-    outdated_runtime.warn_of_outdated_runtime(client)
-    outdated_runtime.warn_of_outdated_runtime(client)
-    assert caplog.text.count("is outdated") == warnings

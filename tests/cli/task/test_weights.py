@@ -14,13 +14,12 @@ from solvent.bench.market.shard_faults import TurnTakingClient
 from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.downloads.url_policy import Reach
-from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
+from solvent.ml.submitter.errors import IncompatibleStart
 from solvent.ml.submitter.inputs.start_state import Start, choose_start
-from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.tasks.task_files import capture, fetch_bundle
 from solvent.ml.training.bundle import START_FILE, Bundle
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
-from solvent.runtime.pallets import proofs, system, tasks
+from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.tasks import compute_task_id
 from tests.cli.task.commands import fetch_checkpoint, settle
 from tests.scenarios.market import SUBMITTER, Market
@@ -111,17 +110,6 @@ def test_a_submitter_is_shown_which_weights_it_uploads(
         json.loads(invoke("run", bundle.folder, "--seed", one, "--json"))["root"] for one in (3, 3, 4)
     )
     assert once == again != other
-
-
-@pytest.mark.extended
-def test_runtime_version_1_refuses_uploaded_weights(
-    market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    read = market.chain.read
-    old = {system.RUNTIME_VERSION: system.FIRST_RULES}
-    monkeypatch.setattr(market.chain, "read", lambda one, *key: old.get(one) or read(one, *key))
-    with pytest.raises(InvalidRequest, match=r"\(0\.bias and others\).* this network runs 1\. .* INITIAL"):
-        make_offer(cast(Client, market.chain), bundle)
 
 
 @pytest.mark.extended

@@ -33,7 +33,7 @@ from solvent.ml.submitter.pricing.task_terms import DEFAULT_AUDITS, MINIMUM_EXAC
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
-from solvent.runtime.pallets import system, tasks
+from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.parameters import TOKEN
@@ -159,9 +159,6 @@ def split_long_parts(stops: Sequence[int], update_ends: Sequence[int], step_gas:
 def _can_start_unsettled(run: Run, sent: TaskSpec | None, budget: int | None, name: str) -> bool:
     """Return whether a run's parts can start from unsettled proofs. If not, each waits for the one before."""
     record = run.builder.bundle.record
-    # Before that version, no solver stakes for the parts that its false proof would waste.
-    if run.client.read(system.RUNTIME_VERSION) < tasks.OPTIONS_SINCE:
-        return False
     if run.request.hosting.data_urls or run.request.hosting.folder:  # these serve the whole recording, and no part
         return False
     if sent is not None and sent.program != check_bytes(record.train).root:  # another release compiled it

@@ -49,7 +49,6 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.metric_log import MetricTable
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import RETENTION
 from solvent.terminal import print_line
@@ -58,11 +57,11 @@ OF_THE_TASK = ("compare", "initial", "matmul", "quick_gelu")
 """The keywords of `solvent.train` that a library's loop leaves open."""
 SPARSE = (
     "The solver reported the loss of only some steps, so each logged loss is that of the nearest one. Every step's "
-    f"loss needs runtime version {tasks.CURVES_SINCE}, and is kept for {RETENTION:,} blocks."
+    f"loss is kept for {RETENTION:,} blocks."
 )
 UNKNOWN_LOSS = (
-    "a callback monitors {name}, but the network does not have the loss of every step, which needs runtime version "
-    f"{tasks.CURVES_SINCE} and is kept for {RETENTION:,} blocks: monitor a metric of the validation"
+    "a callback monitors {name}, but the network does not have the loss of every step, which is kept for "
+    f"{RETENTION:,} blocks: monitor a metric of the validation"
 )
 NEW_RUN = (
     "No saved run of this script has the checkpoint's state, so a new run starts from it. Its digest will not be that "
@@ -294,8 +293,6 @@ class _PartTrainer:
         loop = self._loop
         run = self._start.run
         self._replayed = None  # which frees its states
-        if loop.monitored_loss and run.client.read(system.RUNTIME_VERSION) < tasks.CURVES_SINCE:
-            raise UnsupportedTrainer(UNKNOWN_LOSS.format(name=loop.monitored_loss))
 
         part = self._part = self._locate_part(stop)
         has_tasks = isinstance(run.plan, Stops) and not isinstance(run.plan, CheckpointStops)

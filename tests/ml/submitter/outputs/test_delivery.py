@@ -38,7 +38,6 @@ from tests.runtime.pallets.blobs.preset_markets import (
     HOLDERS,
     PRESETS,
     SOLVER,
-    STRANGER,
     SUBMITTER,
     VERIFIER,
     gain,
@@ -141,7 +140,7 @@ def test_holders_that_sign_for_a_withheld_model_do_not_get_its_solver_paid() -> 
         assert sum(text.startswith("Demanded") for text in messages) == 2
 
 
-@pytest.mark.parametrize(("version", "secret", "reason"), [(2, None, "runtime version 4"), (4, b"", "--from")])
+@pytest.mark.parametrize(("version", "secret", "reason"), [(2, None, "before the runtime upgrade"), (4, b"", "--from")])
 def test_a_client_that_cannot_demand_says_why(version: int, secret: bytes | None, reason: str) -> None:
     with withholding("testnet", version=version, delivers=False) as (market, task):
         messages = watch(market, task, secret)
@@ -258,14 +257,6 @@ def test_after_the_window_a_false_segment_is_still_found_and_the_user_is_told_wh
         result = Check(market, task).finish()
         assert (result.outcome, result.false_segment) == (VerificationStatus.UNDISPUTED, 4)
         assert "Do not use the model. The challenge window has closed" in result.summary
-
-
-def test_under_version_2_the_submitter_is_sent_to_another_account_which_wins() -> None:
-    with playing("testnet", version=2) as market:
-        task = plant(market, 4)
-        result = Check(market, task).finish()
-        assert (result.outcome, "Another account can" in result.summary) == (VerificationStatus.UNDISPUTED, True)
-        require_refuted(market, task, Check(market, task, who=STRANGER).finish(), 4)
 
 
 def test_of_a_tolerant_task_the_reports_are_checked() -> None:

@@ -43,12 +43,11 @@ class Tied(nn.Module):
 
 
 @pytest.fixture
-def notebook(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
-    with closing(Notebook(tmp_path, monkeypatch, request.param)) as opened:
+def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    with closing(Notebook(tmp_path, monkeypatch)) as opened:
         yield opened
 
 
-@pytest.mark.parametrize("notebook", [0, 2], ids=["draft", "sealed"], indirect=True)
 def test_every_machine_gets_the_same_file_of_a_new_a_continued_and_a_fine_tuned_task(
     notebook: Notebook, tmp_path: Path
 ) -> None:
@@ -74,7 +73,6 @@ def test_every_machine_gets_the_same_file_of_a_new_a_continued_and_a_fine_tuned_
         assert out.read_bytes() == (tmp_path / "elsewhere.safetensors").read_bytes()
 
 
-@pytest.mark.parametrize("notebook", [0], indirect=True)
 def test_a_plain_model_that_a_third_party_fetches_keeps_the_released_names(notebook: Notebook, tmp_path: Path) -> None:
     model, x = nn.Linear(1, 8, bias=False), TOKENS[:, None] / 8
     solvent.train(

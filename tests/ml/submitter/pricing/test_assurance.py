@@ -13,12 +13,11 @@ from solvent.amounts import show_amount
 from solvent.cli.root import solvent
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import system, tasks, workers
+from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.parameters import TOKEN
 from tests.support.chain import account
 from tests.support.submitting import fetch_model, list_task_ids, price_task
@@ -114,18 +113,6 @@ def test_a_large_number_is_refused_for_its_true_cause(
     me: Submitter, url: str, bundle: Bundle, options: tuple[str, ...], words: str
 ) -> None:
     assert words in " ".join(run(url, "task", "estimate", bundle.folder, *options).output.split())
-
-
-@pytest.mark.story
-def test_an_earlier_runtime_is_named_and_still_gives_its_assurance(
-    me: Submitter, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    read = me.client.read
-    monkeypatch.setattr(me.client, "read", lambda item, *key: 2 if item is system.RUNTIME_VERSION else read(item, *key))
-    assert "probability 30%" in make_offer(me.client, bundle).assurance.text
-    for request in (Request(assurance="full"), Request(value=1)):
-        with pytest.raises(InvalidRequest, match="needs runtime version 4, and this network runs version 2"):
-            make_offer(me.client, bundle, request)
 
 
 @pytest.mark.story

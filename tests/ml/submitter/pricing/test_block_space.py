@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from solvent.bench.market.harness.ledger import LedgerConnection
-from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.pricing.block_space import (
     Load,
     build_placeholder,
@@ -23,8 +23,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.genesis import build_parameters
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.parameters import DEV, PRESETS
-from solvent.runtime.releases import DIGESTS
-from solvent.runtime.releases.versions import draft_version, import_runtime
+from solvent.runtime.releases.versions import draft_version, import_runtime, newest_sealed
 from solvent.runtime.vm.check import MAX_INPUTS, check_program
 from solvent.runtime.vm.program import Input, Named, Node, Program
 from tests.runtime.market.market import SPEC
@@ -60,41 +59,27 @@ def test_a_model_of_forty_eight_layers_fits_a_block_of_every_network() -> None:
     assert describe_refusals(load_of(bare, distinct)) == ""
     uncounted = tasks.most_distinct(bare)
     assert describe_refusals(load_of(bare, uncounted)).startswith("dev, testnet, canary, mainnet: checking")
-    refused = describe_refusals(load_of(bare, uncounted, version=6), 6)
-    assert "ms, and a block has 375; testnet, canary, mainnet: checking its programs takes" in refused
 
 
-def start_chain(version: int, parameters: dict[str, Any] | None = None) -> Any:
-    chain = LedgerConnection({}, parameters or {}, version)
+@pytest.mark.extended
+def test_a_development_chain_has_the_blocks_of_a_network() -> None:
+    chain: Any = LedgerConnection({}, {}, draft_version())
     chain.skip(2)
-    return chain
-
-
-@pytest.mark.extended
-def test_only_a_development_chain_of_version_6_sends_a_task_to_the_larger_one() -> None:
     submission = build_placeholder(encode(SPEC), encode(deep_program(100)), encode(deep_program(1)))
-    recompute = tasks.Options(recompute=True)
-    with pytest.raises(TaskTooLarge, match=r"a block has 375; .* `solvent dev --workers --chain dev-large`"):
-        require_block_space(start_chain(6), submission, recompute)
-    require_block_space(start_chain(6, CHAINS["dev-large"]()["parameters"]), submission, recompute)
-    upgraded = start_chain(draft_version())
-    require_block_space(upgraded, submission, recompute)
-    assert upgraded.read(system.PARAMETERS).block.weight_limit == get_preset_block("dev", 7).weight_limit
-    assert "dev-large" not in Load(weight=400 * 10**6, length=1).advise(DEV.block, 7)
+    require_block_space(chain, submission, tasks.Options(recompute=True))
+    assert chain.read(system.PARAMETERS).block.weight_limit == get_preset_block("dev").weight_limit
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("version", sorted(DIGESTS.keys() - {1}))
-def test_a_sealed_chain_is_asked_by_its_own_weights(version: int) -> None:
+def test_a_sealed_chain_is_asked_by_its_own_weights() -> None:
     submission = build_placeholder(encode(SPEC), encode(deep_program(10)), b"")
-    sealed = load_of(submission, 40, tasks.Options(recompute=True), version)
-    assert sealed.weight >= import_runtime(version, "weights").CALLS["tasks.submit.byte"] * len(submission.program)
-    if version < 7:  # which made a submission lighter
-        assert load_of(submission, 40).weight < load_of(submission, 40, version=version).weight
+    sealed = load_of(submission, 40, tasks.Options(recompute=True), newest_sealed())
+    byte_weight = import_runtime(newest_sealed(), "weights").CALLS["tasks.submit.byte"]
+    assert sealed.weight >= byte_weight * len(submission.program)
 
 
-def test_a_task_that_no_chain_takes_is_not_sent_to_another() -> None:
-    assert "use fewer layers" in Load(weight=10**9, length=1).advise(DEV.block, 6)
+def test_a_task_that_no_chain_takes_needs_fewer_layers() -> None:
+    assert "use fewer layers" in Load(weight=10**9, length=1).advise(DEV.block)
 
 
 @pytest.mark.extended
@@ -107,15 +92,13 @@ def test_the_advised_share_of_layers_fits_although_their_distinct_nodes_stay() -
     assert not weigh(50 * percent // 100).excess(DEV.block)
 
 
-def test_a_deep_program_needs_version_7_and_exact_mode() -> None:
+def test_a_deep_program_needs_exact_mode() -> None:
     inputs = tuple(Input("state", f"{number:04}", "f32", ()) for number in range(MAX_INPUTS + 1))
     deep = encode(Program(1, inputs, (), (Named("w", 0),), ()))
-    validate_depth((deep, b""), tasks.EXACT, 7)
-    validate_depth((encode(deep_program(1)), b""), tasks.TOLERANT, 6)
-    with pytest.raises(TaskTooLarge, match=r"4,097 inputs, which needs runtime version 7; .* runs 6 and allows 4,096"):
-        validate_depth((encode(deep_program(1)), deep), tasks.EXACT, 6)
+    validate_depth((deep, b""), tasks.EXACT)
+    validate_depth((encode(deep_program(1)), b""), tasks.TOLERANT)
     with pytest.raises(InvalidRequest, match="4,097 inputs, and tolerant mode allows 4,096: use exact mode"):
-        validate_depth((deep, b""), tasks.TOLERANT, 7)
+        validate_depth((deep, b""), tasks.TOLERANT)
 
 
 def test_the_larger_development_chain_has_the_largest_blocks_of_any_preset() -> None:

@@ -62,8 +62,8 @@ OPTIMIZERS: dict[str, Callable[..., optim.Optimizer]] = {
 
 
 @pytest.fixture
-def notebook(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
-    with closing(Notebook(tmp_path, monkeypatch, getattr(request, "param", 0))) as opened:
+def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    with closing(Notebook(tmp_path, monkeypatch)) as opened:
         yield opened
 
 
@@ -114,8 +114,6 @@ def test_an_optimizer_goes_in_as_it_is_and_comes_back_as_in_pytorch(kind: str, t
     assert_alike(optimizer, theirs)
 
 
-@pytest.mark.thorough(except_cases=["draft"])
-@pytest.mark.parametrize("notebook", [0, 2], ids=["draft", "sealed"], indirect=True)
 def test_a_loop_of_epochs_trains_as_in_pytorch_and_its_rerun_pays_nothing(notebook: Notebook) -> None:
     def script(rounds: int, train: Callable[..., object]) -> optim.Optimizer:
         model = build()
