@@ -16,6 +16,7 @@ from solvent.ml.samples.images import PLAIN_MODES, Source
 from solvent.ml.samples.table_cells import NUMBER
 from solvent.ml.training.datasets.data import DataMalformed, DataMissing
 from solvent.ml.training.large_arrays import LARGE
+from solvent.text_files import read_encoding, read_lines
 
 Array = np.ndarray
 FORMATS = {".parquet": "parquet", ".feather": "feather", ".jsonl": "json", ".ndjson": "json"}
@@ -59,15 +60,17 @@ def _read_json_lines(path: Path) -> Any:
     import pyarrow as pa
     from pyarrow import json
 
-    with path.open("rb") as file:
-        longest_line = max(map(len, file), default=0)
+    longest_line = max((len(line.encode()) for line in read_lines(path, newline="\n")), default=0)
     block_size = max(JSON_BLOCK_BYTES, LINES_PER_BLOCK * longest_line)
     reading = json.ReadOptions(block_size=min(block_size, np.iinfo(np.int32).max))
-    table = json.read_json(path, reading)
+
+    def parse(schema: Any = None) -> Any:
+        with pa.transcoding_input_stream(pa.input_stream(path), read_encoding(path), "utf-8") as stream:
+            return json.read_json(stream, reading, json.ParseOptions(explicit_schema=schema))
+
+    table = parse()
     schema = pa.schema(_replace_timestamps(pa.struct(table.schema)))
-    if schema == table.schema:
-        return table
-    return json.read_json(path, reading, json.ParseOptions(explicit_schema=schema))
+    return table if schema == table.schema else parse(schema)
 
 
 def _replace_timestamps(kind: Any) -> Any:

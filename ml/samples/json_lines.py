@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import codecs
 import json
 from pathlib import Path
 from typing import Any
+
+from solvent.text_files import UnreadableFile, read_lines, validate_no_nul
 
 SHOWN_CHARACTERS = 40
 ONE_PER_LINE = "JSON Lines has one object per line, and nothing else"
@@ -14,24 +15,21 @@ ONE_PER_LINE = "JSON Lines has one object per line, and nothing else"
 def find_fault(path: Path) -> str | None:
     """Describe the first line that is not a JSON object, or whose value has another type than those above it.
 
-    Returns None if no line is at fault. Raises `OSError`.
+    Returns None if no line is at fault.
     """
     first_types: dict[str, tuple[int, str]] = {}
-    with path.open("rb") as file:
-        for number, raw in enumerate(file, 1):
-            if number == 1 and raw.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-                return f"{path} is encoded as UTF-16: save it as UTF-8"
-            if fault := _check_line(raw, number, first_types):
+    try:
+        for number, line in enumerate(read_lines(path), 1):
+            validate_no_nul(path, line)
+            if fault := _check_line(line.strip(), number, first_types):
                 return f"line {number:,} of {path} {fault}"
+    except UnreadableFile as error:
+        return str(error)
     return None
 
 
-def _check_line(raw: bytes, number: int, first_types: dict[str, tuple[int, str]]) -> str | None:
+def _check_line(line: str, number: int, first_types: dict[str, tuple[int, str]]) -> str | None:
     """Describe what is wrong with one line. Adds its new columns to ``first_types``, with line number and type."""
-    try:
-        line = raw.decode("utf-8-sig").strip()
-    except UnicodeDecodeError:
-        return "is not UTF-8: save the file as UTF-8"
     if not line:
         return None
     if line.startswith(("```", "~~~")):

@@ -1,8 +1,4 @@
-"""Tell the title lines, the column names and the first sample of a text table apart.
-
-`_guess` takes the first row without gaps for the names or the first sample, which is all that release 0.5.0 did.
-`_find` also considers empty columns, the rows above that one, and names that are numbers.
-"""
+"""Tell the title lines, the column names and the first sample of a text table apart."""
 
 from __future__ import annotations
 
@@ -11,7 +7,6 @@ from itertools import dropwhile, pairwise
 from pathlib import Path
 from typing import NamedTuple
 
-from solvent.ml.samples.misreadings import keep_misreading
 from solvent.ml.samples.table_cells import NO_VALUE, is_numeric, is_word, read_digits
 from solvent.ml.training.datasets.errors import DataMalformed
 
@@ -48,45 +43,6 @@ class Header(NamedTuple):
 def find_header(path: Path, rows: Rows) -> Header:
     """Find the header among the first rows of a file. Raises `DataMalformed` for no table, or an unclear target."""
     width = Counter(len(row) for _, row in rows).most_common(1)[0][0] if rows else 0
-    guess = _guess(rows, width)
-    try:
-        header = _find(path, rows, width)
-    except DataMalformed as error:
-        if guess and keep_misreading(f"The first lines of a table may have been misread: {error}."):
-            return guess
-        raise
-    if (
-        guess
-        and (guess.columns, guess.body) != (header.columns, header.body)
-        and keep_misreading(_describe_guess(path, guess, header))
-    ):
-        return guess
-    return header
-
-
-def _describe_guess(path: Path, guess: Header, header: Header) -> str:
-    guessed, right = guess.body[0][0], header.body[0][0]
-    if guessed < right:
-        return f"In {path}, the column names on line {guessed} were read as a sample."
-    if guessed > right:
-        return f"In {path}, the samples from line {right} to line {guessed - 1} were dropped."
-    return f"In {path}, columns were read without their names, which can change the target or drop an input."
-
-
-def _guess(rows: Rows, width: int) -> Header | None:
-    start = next((index for index, (_, row) in enumerate(rows) if len(row) == width and _is_full(row)), None)
-    if width < 2 or start is None:
-        return None
-    names = rows[start][1]
-    if _is_heading(names, [row for _, row in rows[start + 1 : start + 4] if len(row) == width]):
-        return Header((names[0] or INDEX.format(0), *names[1:]), rows[start + 1 :]) if rows[start + 1 :] else None
-    below = [row for _, row in rows[start:]]
-    columns = _index_heading(rows[start - 1][1], below) if start else None
-    last = UNNAMED.format(width) if any(row[-1] for row in below) else ""
-    return Header(columns or (*map(UNNAMED.format, range(1, width)), last), rows[start:])
-
-
-def _find(path: Path, rows: Rows, width: int) -> Header:
     regular = [row for _, row in rows if len(row) == width]
     used = [place for place in range(width) if any(row[place] for row in regular)]
     if len(used) < 2:

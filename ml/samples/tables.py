@@ -25,6 +25,7 @@ from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, DataMi
 from solvent.ml.training.datasets.dtypes import LARGEST, ROWS_AT_ONCE, SMALLEST, narrow
 from solvent.ml.training.large_arrays import allocate_array
 from solvent.runtime.vm.check import MAX_NAME
+from solvent.text_files import UnreadableFile
 
 Array = np.ndarray
 Splits = tuple[Dataset, Dataset | None]
@@ -89,9 +90,12 @@ def read_table(path: Path, target: str | None = None) -> Columns:
     """Read the columns of a file. Raises `DataMissing`, or `DataMalformed` with the line and the value."""
     if not path.is_file():
         raise DataMissing(f"there is no file {path}")
-    if path.suffix.lower() in arrow_tables.FORMATS:
-        return arrow_tables.read_file(path, TARGETS if target is None else [target])
-    return read_text(path)
+    try:
+        if path.suffix.lower() in arrow_tables.FORMATS:
+            return arrow_tables.read_file(path, TARGETS if target is None else [target])
+        return read_text(path)
+    except UnreadableFile as error:
+        raise DataMalformed(str(error)) from None
 
 
 def join_tables(shards: Sequence[tuple[Path, Columns]]) -> Columns:

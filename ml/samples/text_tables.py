@@ -7,13 +7,11 @@ import sys
 from array import array
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
 
 from solvent.ml.samples.chunked_tables import gather
-from solvent.ml.samples.misreadings import keep_misreading
 from solvent.ml.samples.table_cells import CURRENCY, has_several_numbers, is_text_column, read_digits
 from solvent.ml.samples.table_format import TableFormat, allowing_long_cells, detect_format
 from solvent.ml.samples.table_header import UNNAMED, AmbiguousHeader
@@ -29,7 +27,7 @@ SHOWN_CHARACTERS = 200
 
 @allowing_long_cells()
 def read_text(path: Path) -> Columns:
-    """Read a file's columns as numbers or text. Raises `DataMalformed` with the line and the value."""
+    """Read a file's columns as numbers or text. Raises `UnreadableFile`, or `DataMalformed` with line and value."""
     try:
         form = detect_format(path)
     except csv.Error as error:
@@ -41,8 +39,6 @@ def read_text(path: Path) -> Columns:
         raise DataMalformed(f"{path} has two columns called {twice!r}")
     try:
         columns = _read_clean(form) or _read_rows(form)
-    except UnicodeDecodeError:  # further down than `detect_format` looks
-        columns = _read_rows(replace(form, encoding="cp1252"))
     except csv.Error as error:
         raise DataMalformed(f"{path} is not a valid table: {error}") from None
     summed = [name for name, column in columns.items() if _ends_in_its_sum(column)]
@@ -65,10 +61,9 @@ def _read_clean(form: TableFormat) -> Columns | None:
         from pyarrow import csv as arrow
     except ModuleNotFoundError:
         return None
-    if form.encoding == "utf-16" or form.columns.count("") > 1:
+    if not form.is_utf8 or form.columns.count("") > 1:
         return None
-    encoding = "utf8" if form.encoding == "utf-8-sig" else form.encoding
-    reading = arrow.ReadOptions(column_names=form.columns, skip_rows=form.first - 1, encoding=encoding)
+    reading = arrow.ReadOptions(column_names=form.columns, skip_rows=form.first - 1)
     parsing = arrow.ParseOptions(delimiter=form.separator, newlines_in_values=True)
     converting = arrow.ConvertOptions(decimal_point=form.decimal, strings_can_be_null=True)
     try:
@@ -144,11 +139,10 @@ class _Column:
         self.first_word, self.currencies = 0, set[str]()
         self.first_number = 0
         self.second_currency: tuple[int, str] | None = None
-        self.joins_numbers: bool | None = None
 
     def append(self, line: int, cell: str) -> None:
         number = WORDS.get(cell.lower(), read_digits(cell, self.form.decimal))
-        if number is not None and has_several_numbers(cell) and not self._may_join(line, cell, number):
+        if number is not None and has_several_numbers(cell):
             number = None
         if number is None:
             self.words.append(sys.intern(cell))
@@ -171,12 +165,3 @@ class _Column:
             )
         self.numbers = array("d")
         self.words = cells
-
-    def _may_join(self, line: int, cell: str, number: float) -> bool:
-        """Return whether a cell with several numbers is read as one ``number``, as release 0.5.0 did."""
-        if self.joins_numbers is None:
-            self.joins_numbers = keep_misreading(
-                f"In {self.form.path}, cells of {self.name!r} with several numbers were read as one, such as {cell!r} "
-                f"on line {line} as {number:.15g}."
-            )
-        return self.joins_numbers

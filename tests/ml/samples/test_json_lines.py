@@ -61,9 +61,18 @@ def test_a_malformed_file_is_refused_with_its_cause(fault, tmp_path):
         read(tmp_path, text)
 
 
-def test_another_encoding_is_named(tmp_path):
-    with pytest.raises(DataMalformed, match="encoded as UTF-16"):
-        read(tmp_path, "\n".join(LINES), "utf-16")
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-32"])
+def test_a_byte_order_mark_names_the_encoding(encoding, tmp_path):
+    assert read(tmp_path, "\n".join(LINES), encoding).root == read(tmp_path, "\n".join(LINES)).root
+
+
+@pytest.mark.parametrize(
+    ("encoding", "message"), [("cp1252", "line 2 of .* is not UTF-8"), ("utf-16-be", "without a byte order mark")]
+)
+def test_another_encoding_is_refused_with_its_cause(encoding, message, tmp_path):
+    town = "Köln" if encoding == "cp1252" else "Bonn"
+    with pytest.raises(DataMalformed, match=message):
+        read(tmp_path, f'{{"x": 1, "y": "Genf"}}\n{{"x": 2, "y": "{town}"}}\n', encoding)
 
 
 def test_a_byte_order_mark_windows_line_ends_and_blank_lines_change_nothing(tmp_path):

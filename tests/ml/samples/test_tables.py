@@ -15,7 +15,6 @@ import pyarrow as pa
 import pytest
 from pyarrow import parquet
 
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.samples import arrow_tables, table_format, text_tables
 from solvent.ml.samples.sources import load_data
 from solvent.ml.samples.table_cells import read_number
@@ -81,7 +80,7 @@ def test_the_form_of_a_text_file_changes_no_number(
     if not with_arrow:
         monkeypatch.setitem(sys.modules, "pyarrow", None)
     path = tmp_path / "table.csv"
-    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+    for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-32"):
         path.write_bytes(text.encode(encoding))
         data = read(path)
         assert np.array_equal(data.fields["features"], np.array(FEATURES, np.float32))
@@ -100,11 +99,30 @@ def test_numbers_alone_are_read_alike_with_and_without_arrow(tmp_path: Path, mon
         assert np.array_equal(data.fields["y"], np.arange(500) % 7)
 
 
-def test_windows_1252_text_is_read(tmp_path: Path) -> None:
-    (tmp_path / "t.csv").write_bytes("größe,ort\n1,Köln\n2,Genf\n".encode("cp1252"))
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_text_beyond_ascii_is_read(encoding: str, tmp_path: Path) -> None:
+    (tmp_path / "t.csv").write_bytes("größe,ort\n1,Köln\n2,Genf\n".encode(encoding))
     columns = read_table(tmp_path / "t.csv")
     assert list(columns) == ["größe", "ort"]
     assert str(find_layout(columns, None)) == "the target is 'ort' (0 Genf, 1 Köln)"
+
+
+@pytest.mark.parametrize("name", ["t.csv", "t.csv.gz"])
+@pytest.mark.parametrize(
+    ("content", "words"),
+    [
+        pytest.param("x,ort\n1,Köln\n".encode("cp1252"), "line 2 of .* is not UTF-8 text; save", id="Windows-1252"),
+        pytest.param(b"x,ort\n" + b"1,Genf\n" * 3000 + b"2,K\xf6ln\n", "line 3,002 of .* is not UTF-8", id="far down"),
+        pytest.param("x,ort\n1,Genf\n".encode("utf-16-le"), "without a byte order mark", id="UTF-16"),
+    ],
+)
+def test_another_encoding_is_refused_with_its_cause(
+    content: bytes, words: str, name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(table_format, "SNIFFED_BYTES", 256)
+    (tmp_path / name).write_bytes(gzip.compress(content) if name.endswith(".gz") else content)
+    with pytest.raises(DataMalformed, match=words):
+        read_table(tmp_path / name)
 
 
 @pytest.mark.parametrize(
@@ -302,14 +320,6 @@ def test_blanks_may_divide_thousands_or_stand_beside_a_sign_or_unit(cell: str) -
     assert read_number(cell, ".") == read_number(cell.replace(".", ","), ",") == -1234567.5
 
 
-def test_the_numbers_that_release_0_5_joined_are_read_again_with_one_fault(tmp_path: Path) -> None:
-    (tmp_path / "t.csv").write_text("height,label\n5'11,0\n6'2,1\n")
-    with compiling_as_0_5() as faults:
-        assert read_table(tmp_path / "t.csv")["height"].tolist() == [511, 62]
-    assert len(faults) == 1
-    assert "on line 2 as 511" in faults[0]
-
-
 FRUIT = ".1,.2,.3,apple\n.2,.3,.4,pear\n.3,.1,.2,apple\n"
 LABEL_FIRST = "0,.1,.2,.3\n1,.2,.3,.4\n0,.3,.1,.2\n"
 
@@ -354,41 +364,18 @@ def test_a_first_sample_is_not_a_header(text: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "words", "earlier_rows"),
+    ("text", "words"),
     [
-        ("label,a,b\n" + LABEL_FIRST, "line 1 of .* has 3 names, but the rows below have 4 values", 3),
-        ("1,,3,0\n2,,4,1\n" + LABEL_FIRST, "line 1 of .*'column2' is empty", 3),
-        ("label,a,,c\n1,,3,0\n" + LABEL_FIRST, "line 2 of .*'a' is empty", 3),
-        ("?,?,?,apple\n" + FRUIT, r"line 1 of .*'column1' is '\?'", None),
+        ("label,a,b\n" + LABEL_FIRST, "line 1 of .* has 3 names, but the rows below have 4 values"),
+        ("1,,3,0\n2,,4,1\n" + LABEL_FIRST, "line 1 of .*'column2' is empty"),
+        ("label,a,,c\n1,,3,0\n" + LABEL_FIRST, "line 2 of .*'a' is empty"),
+        ("?,?,?,apple\n" + FRUIT, r"line 1 of .*'column1' is '\?'"),
     ],
 )
-def test_doubtful_first_lines_are_named_but_lock_no_paid_task_out(
-    text: str, words: str, earlier_rows: int | None, tmp_path: Path
-) -> None:
+def test_doubtful_first_lines_are_named(text: str, words: str, tmp_path: Path) -> None:
     (tmp_path / "t.csv").write_text(text)
     with pytest.raises(DataMalformed, match=words):
         read(tmp_path / "t.csv")
-    if earlier_rows:
-        with compiling_as_0_5() as faults:
-            assert len(read(tmp_path / "t.csv")) == earlier_rows
-        assert len(faults) == 1
-
-
-@pytest.mark.parametrize(
-    ("text", "rows", "target", "fault"),
-    [
-        ("400,402,404,class\n" + FRUIT, 4, "column4", "names on line 1 were read as a sample"),
-        ("label,a,b,c,\n" + LABEL_FIRST, 3, "column4", "without their names"),
-        (TITLE + CLEAN, 4, "species", ""),
-        (CLEAN.replace("\n", ",,\n"), 4, "species", ""),  # which it refused
-    ],
-)
-def test_a_header_can_be_read_as_release_0_5_did(text: str, rows: int, target: str, fault: str, tmp_path: Path) -> None:
-    (tmp_path / "t.csv").write_text(text)
-    with compiling_as_0_5() as faults:
-        data = read(tmp_path / "t.csv")
-    assert (len(data), list(data.fields)[-1]) == (rows, target)
-    assert [fault in sentence for sentence in faults] == [True] * bool(fault)
 
 
 @pytest.mark.parametrize(("header", "samples"), [("3,7,1", 3), ("a,b,label", 2)])
@@ -430,7 +417,7 @@ def test_a_cell_may_be_longer_than_the_limit_of_the_csv_module(text: str, tmp_pa
     assert csv.field_size_limit() == limit
 
 
-def test_a_wide_header_that_release_0_5_took_for_a_sample_is_read_so_again_with_a_warning(
+def test_a_wide_header_of_numbers_is_read_as_a_sample_with_a_warning(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(table_format, "SNIFFED_BYTES", 256)
@@ -450,15 +437,11 @@ def test_a_wide_header_that_release_0_5_took_for_a_sample_is_read_so_again_with_
         ("Fruit, May 3, 2020\n" + FRUIT * 2, "skipped as a title", 6),
     ],
 )
-def test_ambiguous_first_lines_are_read_as_in_release_0_5_with_a_warning(
-    text: str, words: str, rows: int, tmp_path: Path
-) -> None:
+def test_ambiguous_first_lines_are_read_with_a_warning(text: str, words: str, rows: int, tmp_path: Path) -> None:
     (tmp_path / "t.csv").write_text(text)
     with pytest.warns(UserWarning, match=words):
         data = read(tmp_path / "t.csv")
-    with pytest.warns(UserWarning, match=words), compiling_as_0_5() as faults:
-        assert read(tmp_path / "t.csv").root == data.root
-    assert (len(data), faults) == (rows, [])
+    assert len(data) == rows
 
 
 @pytest.mark.parametrize("row", [0, 3])
