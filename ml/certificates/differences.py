@@ -1,8 +1,8 @@
 """What a comparison with the reader's task found, and whether that refutes the folder.
 
 A script runs in ordinary PyTorch, so an honest folder may differ from it. A difference that another CPU explains is
-only ever a doubt. Any other is a `Contradiction`, which `settle` still excuses if the libraries differ, or if the
-script does not even agree with itself.
+only ever a doubt. Any other is a `Contradiction`, which `settle` still excuses if the compiler or the libraries
+differ, or if the script does not even agree with itself.
 """
 
 from __future__ import annotations
@@ -87,8 +87,9 @@ class Comparison:
 
 
 class Excuses(NamedTuple):
-    """What may explain contradictions: other ``libraries``, a ``circumstance`` of the file, or its randomness."""
+    """What may explain contradictions: other software, a ``circumstance`` of the file, or its randomness."""
 
+    compiler: str = ""
     libraries: str = ""
     circumstance: str = ""
     rebuild: Rebuild = tuple
@@ -102,6 +103,7 @@ def settle(findings: Findings, contradictions: Sequence[Contradiction], excuses:
     rebuild = cache(excuses.rebuild)
     for subject, cause, read, depends_on_libraries in contradictions:
         excuse = (excuses.libraries if depends_on_libraries else "") or excuses.circumstance
+        excuse = ". ".join(filter(None, (excuse, excuses.compiler)))
         if not excuse and any(read(bundle) != read(rebuild()[0]) for bundle in rebuild()):
             excuse = UNSEEDED
         if not excuse:
@@ -127,7 +129,7 @@ def describe_other_libraries(verified: Verified) -> str:
     environment = find_environment(verified)
     stated = environment.versions if environment else {}
     others = []
-    for package in sorted(stated.keys() & {*LIBRARIES.values(), *RUNNING}):
+    for package in sorted(stated.keys() & {*LIBRARIES.values(), "python"}):
         with suppress(metadata.PackageNotFoundError):
             own = RUNNING.get(package) or metadata.version(package)
             if _drop_build(own) != _drop_build(stated[package]):

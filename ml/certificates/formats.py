@@ -40,6 +40,8 @@ from solvent.ml.certificates.differences import (
     describe_other_libraries,
     settle,
 )
+from solvent.ml.certificates.other_compilers import describe_other_compiler
+from solvent.ml.certificates.parts import list_parts
 from solvent.ml.training.bundle import COMPANIONS, Bundle
 from solvent.runtime.pallets.tasks import TaskSpec
 
@@ -92,9 +94,10 @@ def confirm_format(verified: Verified, bundle: Bundle | SavedModel, excuses: Exc
         if is_format_outdated(verified.certified, fixed):
             excuses = Excuses(circumstance="The folder has an earlier task's configuration, as its certificate says")
         libraries = describe_other_libraries(verified) or describe_other_stamps(verified, bundle)
-        depends_on_libraries = not isinstance(error, _OtherChoice)
-        contradiction = Contradiction(CONFIGURATION, str(error), attrgetter("model_format"), depends_on_libraries)
-        settle(verified.findings, [contradiction], excuses._replace(libraries=libraries))
+        is_choice = isinstance(error, _OtherChoice)
+        compiler = "" if is_choice else describe_other_compiler(verified.folder, list_parts(verified.certified))
+        contradiction = Contradiction(CONFIGURATION, str(error), attrgetter("model_format"), not is_choice)
+        settle(verified.findings, [contradiction], excuses._replace(compiler=compiler, libraries=libraries))
         return False
     for doubt in filter(None, doubts):
         verified.findings.doubt(CONFIGURATION, doubt)

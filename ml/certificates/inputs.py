@@ -12,7 +12,6 @@ from solvent.certificates.evidence import count, show_hash
 from solvent.certificates.findings import list_partly_traced
 from solvent.certificates.records import SettledTask
 from solvent.certificates.steps import accumulates, read_ends, show_micro_batches, show_sizes, show_steps
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.certificates.differences import (
     COMPILED_FOLDER,
     NO_EXCUSES,
@@ -27,6 +26,7 @@ from solvent.ml.certificates.formats import (
     describe_other_stamps,
     record_same_format,
 )
+from solvent.ml.certificates.other_compilers import describe_other_compiler
 from solvent.ml.certificates.parts import list_first_tasks, list_parts, list_steps
 from solvent.ml.certificates.program_comparison import compare_program, depends_on_seed
 from solvent.ml.certificates.program_costs import count_backed_steps
@@ -37,7 +37,7 @@ from solvent.ml.certificates.start_comparison import (
     compare_start,
     compare_uploaded,
 )
-from solvent.ml.certificates.task_compilation import RESIZED, warn_of_release
+from solvent.ml.certificates.task_compilation import RESIZED
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors
@@ -128,8 +128,9 @@ def record_training(
     findings = verified.findings
     bundle = comparison.bundle
     libraries = describe_other_libraries(verified) or describe_other_stamps(verified, bundle)
+    compiler = describe_other_compiler(verified.folder, parts)
     findings.extend(comparison.findings)
-    settle(findings, comparison.contradictions, excuses._replace(libraries=libraries))
+    settle(findings, comparison.contradictions, excuses._replace(compiler=compiler, libraries=libraries))
     if libraries and comparison.findings.doubts and not comparison.contradictions:
         findings.warnings.append(f"{libraries}.")
     has_format = confirm_format(verified, bundle, excuses)
@@ -161,11 +162,6 @@ def _compare_shards(comparison: Comparison, verified: Verified, source: Path) ->
         compare_uploaded(comparison, verified, spec)
     most_steps = count_backed_steps(verified.folder)
     shards = rebuild_bundles(certified, source, bundle, most_steps) if source.is_file() else {}
-    if not shards and source.is_file():
-        with compiling_as_0_5() as faults:
-            shards = rebuild_bundles(certified, source, bundle, most_steps)
-        if shards:
-            warn_of_release(comparison.findings, faults)
     if not shards:
         comparison.doubt(
             "Cannot confirm the program or the data: the shards could not be built again from this task. That needs "

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from solvent.certificates import Verified
 from solvent.certificates.claims import TRAINING, WEIGHTS, Standing, examining
+from solvent.certificates.evidence import NotChecked
 from solvent.certificates.findings import Findings
 from solvent.certificates.standings import has_training, is_fine_tuned
+from solvent.ml.certificates.other_compilers import name_other_compilers
 from solvent.ml.certificates.parts import list_first_tasks
 from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
 from solvent.ml.certificates.replaying import Loss, replay_folder
@@ -30,6 +33,7 @@ def answer_options(
     :raises InvalidCertificate: A claim is false.
     """
     outcome = TaskOutcome()
+    known_doubts = len(verified.findings.doubts)
     with TemporaryDirectory(prefix="solvent-verify-") as scratch, examining(TRAINING):
         if options.source or options.spot_check:
             failure = Findings()
@@ -41,6 +45,8 @@ def answer_options(
                 verified.findings.doubt(_name_unchecked(verified, options), doubt.reason)
         if outcome.has_changed_folder:
             return {}
+        with suppress(NotChecked):  # an environment that was not downloaded
+            name_other_compilers(verified, verified.findings.doubts[known_doubts:])
         measured = dict(outcome.measured)
         if options.replay:
             if replayed := replay_folder(verified, options, outcome, on_plan, on_loss=on_loss):

@@ -24,6 +24,7 @@ from solvent.formats.half_precision import find_halves
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.task_files import EvaluationFile
+from solvent.ml.certificates.other_compilers import describe_other_compiler
 from solvent.ml.certificates.overlap import warn_of_overlap
 from solvent.ml.certificates.recomputing import compute_tables, restore_omitted
 from solvent.ml.certificates.rounding import Distance, measure_distance
@@ -90,16 +91,19 @@ def record_same_program(verified: Verified, score: Score) -> None:
 
 
 def require_program(verified: Verified, score: Score, config: EvaluationConfig) -> None:
-    """Confirm a score's program without running it. Raises `InvalidCertificate` unless that can be done."""
+    """Confirm a score's program without running it. Raises `InvalidCertificate` if nothing excuses another one."""
     with compiling(verified, config, score) as compiled:
         is_same = compiled.is_program_of(score)
-    with examining(score.path):
-        require(
-            is_same,
+    if not is_same:
+        cause = (
             f"{name_score(score)} ran another program than this model and data compile to. If only the versions of "
-            "Solvent, PyTorch or Transformers differ, a spot check confirms it",
+            "Solvent, PyTorch or Transformers differ, a spot check confirms it"
         )
-    if foreign := restore_omitted(verified, config.model)[1]:
+        compiler = describe_other_compiler(verified.folder, [score.task])
+        with examining(score.path):
+            require(compiler, cause)
+        verified.findings.doubt(score.path, f"Cannot confirm the score: {cause}. {compiler}.")
+    elif foreign := restore_omitted(verified, config.model)[1]:
         verified.findings.doubt(score.path, describe_foreign(score, foreign))
     else:
         record_same_program(verified, score)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 
 from torch import nn
@@ -22,11 +22,10 @@ from solvent.certificates.score_findings import advise_skipping, name_score
 from solvent.certificates.scores import Score
 from solvent.ml.capture.evaluation.checks import COMPARED_ROWS
 from solvent.ml.capture.evaluation.config import EvaluationConfig, as_evaluated, describe_evaluation
-from solvent.ml.capture.evaluation.earlier_choice import describe_or_recall
 from solvent.ml.capture.evaluation.reference import compare_rows
 from solvent.ml.capture.evaluation.task_files import EvaluationFile
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.certificates.loading import CannotLoad, has_library, load_with_library, with_certified_weights
+from solvent.ml.certificates.other_compilers import describe_other_compiler
 from solvent.ml.certificates.overlap import warn_of_overlap
 from solvent.ml.certificates.recomputing import restore_omitted
 from solvent.ml.certificates.score_programs import (
@@ -36,7 +35,7 @@ from solvent.ml.certificates.score_programs import (
     record_same_program,
     with_published_rows,
 )
-from solvent.ml.certificates.spot_checks import OF_FILE, OF_LIBRARY, describe_foreign, spot_check
+from solvent.ml.certificates.spot_checks import OF_FILE, OF_LIBRARY, OtherResults, describe_foreign, spot_check
 from solvent.ml.submitter.evaluate_call.results import order_rows
 from solvent.runtime.errors import SolventError
 
@@ -64,6 +63,8 @@ class ScoreCheck:
     may_load: bool
     """Whether all files of the folder are confirmed or allowed, so that a library may load it."""
     threads: int
+    may_defer: bool = False
+    """Whether the caller has other evaluations to try, and so must learn of every difference."""
 
 
 def confirm_scores(verified: Verified, check: ScoreCheck) -> bool:
@@ -83,6 +84,15 @@ def confirm_scores(verified: Verified, check: ScoreCheck) -> bool:
         try:
             is_of_rows = checker.confirm(score)
         except InvalidCertificate as error:
+            may_excuse = isinstance(error, OtherResults) and not checker.is_same_program.get(score.path)
+            if (
+                may_excuse
+                and not check.may_defer
+                and (compiler := describe_other_compiler(verified.folder, [score.task]))
+            ):
+                findings.doubt(score.path, f"Cannot confirm the score: {error}. {compiler}.")
+                has_match = True
+                continue
             if checker.is_same_program.get(score.path, True):
                 raise
             contradicted[score.path] = error
@@ -223,21 +233,15 @@ def _describe_folder(verified: Verified, check: ScoreCheck) -> Describe:
 
 
 def _as_certified(verified: Verified, describe: Describe) -> Recall:
-    """Return a function that gives the reader's evaluation for a score, as release 0.5.0 chose it if it is that one."""
-    described: dict[tuple[str, bool], EvaluationConfig] = {}
+    """Return a function that gives the reader's evaluation for a score."""
+    describe_scorer = cache(describe)
     by_path: dict[str, EvaluationConfig] = {}
-
-    def describe_scorer(scorer: str) -> EvaluationConfig:
-        key = (scorer, is_compiling_as_0_5())
-        if key not in described:
-            described[key] = describe(scorer)
-        return described[key]
 
     def describe_score(score: Score) -> EvaluationConfig:
         if score.path not in by_path:
-            is_its = partial(_is_evaluation_of, verified, score)
-            config = describe_or_recall(partial(describe_scorer, score.scorer), is_its)
-            if config.is_guessed and not is_its(config):  # an honest score may be of another output
+            config = describe_scorer(score.scorer)
+            # An honest score may be of another output.
+            if config.is_guessed and not _is_evaluation_of(verified, score, config):
                 raise CannotLoad(f"in your evaluation, {config.doubt}")
             by_path[score.path] = config
         return by_path[score.path]

@@ -25,6 +25,10 @@ OF_LIBRARY = "that its library loads from this folder"
 OF_FILE = "of your file"
 
 
+class OtherResults(InvalidCertificate):
+    """A score's results are not those of the reader's evaluation, which may have chosen another output."""
+
+
 def spot_check(verified: Verified, score: Score, config: EvaluationConfig, row_count: int, whose: str) -> None:
     """Run random rows of a score in PyTorch, and add to the findings.
 
@@ -76,13 +80,14 @@ def _compare(score: Score, config: EvaluationConfig, rows: list[int]) -> int:
     """Raise `InvalidCertificate` unless these rows agree with PyTorch. Return how many do so only by a tie."""
     tables = order_rows(score.tables, score.task.spec.data)
     widths = {table.shape[1] for table in tables.values()}
-    require(widths == {config.width}, f"{name_score(score)} has another number of outputs than the model")
+    if widths != {config.width}:
+        raise OtherResults(f"{name_score(score)} has another number of outputs than the model")
     impossible = find_impossible(config, tables)
     require(not impossible, f"{name_score(score)} has a result that no model can have on your data: {impossible}")
     with stage("running rows in PyTorch"), as_evaluated(config.model):
         comparison = compare_rows(config, ((row, {name: tables[name][row] for name in tables}) for row in rows))
     for row, difference in comparison.differences.items():
-        raise InvalidCertificate(
+        raise OtherResults(
             f"{name_score(score)} differs from PyTorch in {len(comparison.differences):,} of "
             f"{count(len(rows), 'checked row')}. In row {row:,}, {difference}"
         )

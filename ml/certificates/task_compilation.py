@@ -4,26 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import replace as replace_fields
 from functools import partial
 from pathlib import Path
 
 from solvent.certificates import Verified
 from solvent.certificates.claims import TRAINING
 from solvent.certificates.evidence import NotChecked, quote, require
-from solvent.certificates.findings import Findings
 from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.statement import SCALARS_FILE
 from solvent.formats.half_precision import find_halves
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.certificates.differences import (
     TASK_FILE,
     Comparison,
     find_threads,
 )
 from solvent.ml.certificates.folder_tensors import map_model
+from solvent.ml.certificates.other_compilers import describe_other_compiler
 from solvent.ml.certificates.parts import is_cut, list_first_tasks, list_parts
-from solvent.ml.certificates.program_comparison import has_scalars, has_sizes, is_same_training
+from solvent.ml.certificates.program_comparison import has_sizes, is_same_training
 from solvent.ml.certificates.program_costs import count_backed_steps
 from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
@@ -40,56 +38,11 @@ AS_WRITTEN = "as-written"
 AS_SCRIPT = "script"
 RESIZED = "resized"
 """The scratch folder of a task file that was compiled with the certified steps and batch size."""
-AS_RELEASED = "The task file was compiled as in release 0.5.0, since it gives another task today, or is refused."
 
 
 def _list_uncut_parts(certified: Certified) -> list[SettledTask]:
     """Return the parts that name the whole training's samples and scalars."""
     return [part for part in list_parts(certified) if not is_cut(certified, part)]
-
-
-def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
-    """Open a compiled folder, or compile a task file: as it is, or else with the certified steps and batch size.
-
-    If that is not the certified task, the file is also compiled as release 0.5.0 did, and the closer result is taken.
-
-    :raises CaptureFailed: The file does not compile.
-    """
-    if source.is_dir():
-        return _open_as_certified(verified, source, scratch)
-    last = _list_uncut_parts(verified.certified)[-1]
-    today: Bundle | None = None
-    today_verified = replace_fields(verified, findings=Findings())
-    try:
-        today = _open_as_certified(today_verified, source, scratch)
-    except CaptureFailed as error:
-        refusal = error
-    # A merge has no training step to compare with. `_compare_shards` tries both compilers.
-    is_found = today is not None and (bool(last.origins) or all(_list_matches(today, last.spec)))
-    if not is_found:
-        earlier_verified = replace_fields(verified, findings=Findings())
-        with suppress(CaptureFailed), compiling_as_0_5() as faults:
-            earlier = _open_as_certified(earlier_verified, source, scratch / "0.5.0")
-            if today is None or _list_matches(earlier, last.spec) > _list_matches(today, last.spec):
-                verified.findings.extend(earlier_verified.findings)
-                warn_of_release(verified.findings, faults)
-                return earlier
-    if today is None:
-        raise refusal
-    verified.findings.extend(today_verified.findings)
-    return today
-
-
-def _list_matches(bundle: Bundle, spec: TaskSpec) -> tuple[bool, bool, bool]:
-    """Return whether a bundle has a task's samples, its whole training, and its step scalars."""
-    return bundle.record.data_root == spec.data.root, is_same_training(bundle, spec), has_scalars(bundle, spec)
-
-
-def warn_of_release(findings: Findings, faults: list[str]) -> None:
-    """Warn once that a file was compiled as in release 0.5.0, with these ``faults``."""
-    warning = " ".join([AS_RELEASED, *faults])
-    if warning not in findings.warnings:
-        findings.warnings.append(warning)
 
 
 def compile_twice(verified: Verified, file: Path, scratch: Path) -> list[Bundle]:
@@ -109,7 +62,11 @@ def _bind_compiler(verified: Verified, file: Path, as_script: bool = False) -> C
     return partial(capture, file, as_script=as_script, for_verification=True, threads=find_threads(verified))
 
 
-def _open_as_certified(verified: Verified, source: Path, scratch: Path) -> Bundle:
+def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
+    """Open a compiled folder, or compile a task file: as it is, or else with the certified steps and batch size.
+
+    :raises CaptureFailed: The file does not compile.
+    """
     last = _list_uncut_parts(verified.certified)[-1]
     omitted = {name: (leaf.dtype, leaf.shape) for name, leaf in verified.weights.omitted.items()}
     halves = find_halves({**layout_of(map_model(verified)), **omitted})
@@ -158,15 +115,16 @@ def _take_drawn_scalars(verified: Verified, bundle: Bundle, file: Path, scratch:
         return bundle
     drawn = {name: certified_scalars[name] for name in differing if again.get(name, own[name]) != own[name]}
     for name, scalar in drawn.items():
-        _confirm_scalar(verified.findings, name, read_value(scalar), bundle.scalar_bounds.get(name))
+        _confirm_scalar(verified, name, read_value(scalar), bundle.scalar_bounds.get(name))
     return with_init(bundle, with_scalars(bundle.record.init, drawn))
 
 
-def _confirm_scalar(findings: Findings, name: str, value: float, bounds: tuple[float, float] | None) -> None:
+def _confirm_scalar(verified: Verified, name: str, value: float, bounds: tuple[float, float] | None) -> None:
     """Accept an initial value that the task file can draw. The submitter chose it, as it chose the other weights' seed.
 
     :raises InvalidCertificate: The value is outside the ``bounds`` of the file's distribution.
     """
+    findings = verified.findings
     subject = f"initial value {value:.4g} of {quote(name)}"
     if bounds is None:
         findings.doubt(
@@ -176,7 +134,12 @@ def _confirm_scalar(findings: Findings, name: str, value: float, bounds: tuple[f
         )
         return
     low, high = bounds
-    require(low <= value <= high, f"the task file cannot draw the {subject}: it draws from {low:.4g} to {high:.4g}")
+    if not low <= value <= high:
+        cause = f"the task file cannot draw the {subject}: it draws from {low:.4g} to {high:.4g}"
+        compiler = describe_other_compiler(verified.folder, list_parts(verified.certified))
+        require(compiler, cause)
+        findings.doubt(TRAINING, f"Cannot confirm the training: {cause}. {compiler}.")
+        return
     findings.assumed.append(
         f"The submitter drew the {subject} at random. The task file draws another each time, from {low:.4g} to "
         f"{high:.4g}."

@@ -286,7 +286,7 @@ class Bundle:
     @property
     def as_traced(self) -> Bundle:
         """Return the bundle whose training program computes padding, and has its nodes in the traced order
-        (`solvent.ml.capture.passes.early_loss`). Every release compiles a training to the same one."""
+        (`solvent.ml.capture.passes.early_loss`)."""
         return self._list_orders()[-1][0]
 
     @property

@@ -1,4 +1,4 @@
-"""What a task's inputs may depend on besides its script: the libraries' versions and PyTorch's thread count."""
+"""What a task's inputs may depend on besides its script: the compiler, the libraries and PyTorch's thread count."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from typing import Any
 from solvent.ml.training.tensors import ArtifactError
 from solvent.version import VERSION
 
+COMPILER_VERSION = 1
+"""Raise it when a script or task file that compiled before gives another program, other data or other first weights."""
 LIBRARIES = {
     "PIL": "pillow",
     "accelerate": "accelerate",
@@ -44,6 +46,12 @@ class Environment:
 
     threads: int
     versions: Mapping[str, str]
+    compiler: int = COMPILER_VERSION
+
+    @property
+    def release(self) -> str | None:
+        """The version of Solvent."""
+        return self.versions.get("solvent")
 
     @classmethod
     def of_process(cls, threads: int) -> Environment:
@@ -66,8 +74,12 @@ class Environment:
             raise ArtifactError(f"`versions` must be an object with at most {MAX_VERSIONS} entries")
         if not all(isinstance(text, str) and WORD.fullmatch(text) for text in (*versions, *versions.values())):
             raise ArtifactError("`versions` must hold only names of packages and version numbers")
-        return cls(threads, versions)
+        compiler = document.get("compiler", 1)  # release 0.7.0 has the first, and stored no number
+        if type(compiler) is not int:
+            raise ArtifactError("`compiler` must be an integer")
+        return cls(threads, versions, compiler)
 
     def encode(self) -> bytes:
         """Return the JSON that `parse` reads."""
-        return json.dumps({"threads": self.threads, "versions": dict(self.versions)}, indent=2, sort_keys=True).encode()
+        document = {"compiler": self.compiler, "threads": self.threads, "versions": dict(self.versions)}
+        return json.dumps(document, indent=2, sort_keys=True).encode()

@@ -1,4 +1,4 @@
-"""Collecting a certificate's evidence from a node. It needs only RPC methods that every release serves."""
+"""Collecting a certificate's evidence from a node."""
 
 from __future__ import annotations
 

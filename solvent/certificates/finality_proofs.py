@@ -17,7 +17,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.pallets import session, system
 
 MAX_UNSKIPPED_BYTES = 1_000_000
-"""Up to this size a proof skips nothing, since releases up to 0.6.0 read no skips."""
+"""Up to this size a proof skips nothing, since a skip needs old blocks, and trusts a set's members for longer."""
 MAX_PROOF_BYTES = MAX_BYTES * 3 // 4
 """What fills a certificate, in base64."""
 FITTING_MEMBERS = 60_000

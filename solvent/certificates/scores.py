@@ -60,7 +60,7 @@ from solvent.runtime.vm.shuffle import sample_index
 
 FOLDER = "evaluations"
 LOCAL_PREFIX = "local-"
-"""How the name of a score without a chain begins. Earlier releases would call it false, but do not look for it."""
+"""How the name of a score without a chain begins."""
 STATEMENT_PATH = re.compile(rf"{FOLDER}/(?:{LOCAL_PREFIX})?[0-9a-f]{{16}}\.json")
 PREDICATE_TYPE = "urn:solvent:evaluation-certificate:v1"
 PREDICATE_TYPES = {1: PREDICATE_TYPE, 2: "urn:solvent:evaluation-certificate:v2"}
@@ -68,7 +68,7 @@ PREDICATE_TYPES = {1: PREDICATE_TYPE, 2: "urn:solvent:evaluation-certificate:v2"
 SKIP_PREDICATE_TYPE = "urn:solvent:evaluation-certificate:v3"
 """The metrics of v2, with evidence that skips validator sets."""
 DEEP_PREDICATE_TYPE = "urn:solvent:evaluation-certificate:v4"
-"""That of v3, with a deep program, which readers of v3 would call malformed."""
+"""That of v3, with a deep program."""
 LOCAL_PREDICATE_TYPE = "urn:solvent:local-evaluation:v1"
 """The metrics of v2, of an evaluation that ran without a chain."""
 MAX_EVALUATIONS = 64
@@ -208,8 +208,7 @@ def list_statements(paths: Iterable[str]) -> list[str]:
 
 def encode_score(score: Score, evidence: AnyEvidence) -> bytes:
     """Return the text of a score's statement. Raises `InvalidCertificate` if it exceeds the limits of its readers."""
-    # Readers of release 0.5.0 know only version 1.
-    document = _build_document(score if score.depends_on_version else replace(score, version=1))
+    document = _build_document(score)
     document["predicate"]["evidence"] = b64encode(encode(evidence)).decode()
     text = json.dumps(document, indent=1).encode() + b"\n"
     split_statement(text, score.task.is_local)

@@ -38,11 +38,11 @@ OTHER_SUBJECTS = (CARD_FILE, SCALARS_FILE, *CONFIG_FILES)
 """The files that a certificate may cover besides the weights."""
 STATEMENT_TYPE, PREDICATE_TYPE = "https://in-toto.io/Statement/v1", "urn:solvent:training-certificate:v1"
 POOL_PREDICATE_TYPE = "urn:solvent:training-certificate:v2"
-"""The same layout, with a ``pool`` for each task that has one. Other certificates keep the type that 0.4.0 reads."""
+"""The same layout, with a ``pool`` for each task that has one."""
 SKIP_PREDICATE_TYPE = "urn:solvent:training-certificate:v3"
 """The layout of v2, with evidence that skips validator sets."""
 DEEP_PREDICATE_TYPE = "urn:solvent:training-certificate:v4"
-"""That of v3, with a deep program, which readers of v3 would call malformed. A pool may have ``upper_bound``."""
+"""That of v3, with a deep program. A pool may have ``upper_bound``."""
 LOCAL_PREDICATE_TYPE = "urn:solvent:local-training:v1"
 """Tasks that ran without a chain. The evidence is a `LocalEvidence`, and proves nothing without a replay."""
 MAX_BYTES = 24 * 2**20
@@ -76,7 +76,7 @@ def encode_statement(digests: Mapping[str, str], certified: Certified, evidence:
 
 
 def _choose_type(certified: Certified) -> str:
-    """Return the earliest type that can state a certificate, so that as many releases as possible read it."""
+    """Return the lowest type that can state a certificate. It tells other tools which parts they must understand."""
     if certified.chain is None:
         return LOCAL_PREDICATE_TYPE
     if certified.has_deep_program:

@@ -131,7 +131,7 @@ class ModelFormat:
         added = {name: fields.pop(name) for name in ("companions", "companions_blob")}
         if unfixed := fields.pop("unfixed"):
             added["unfixed"] = unfixed
-        # Release 0.4.0 refuses a field that it does not know, but ignores whatever follows the first zlib stream.
+        # These two streams are a part of the init program, and so of the task's id.
         streams = [fields, added] if self.companions or unfixed else [fields]
         compressed = (zlib.compress(json.dumps(stream, sort_keys=True).encode(), 9) for stream in streams)
         return b85encode(b"".join(compressed)).decode()

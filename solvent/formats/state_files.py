@@ -12,8 +12,8 @@ PARTIAL_PREFIX = "lean:"
 METRICS_FRAGMENT = "#metrics="
 """At the end of a manifest's ``url``, the prefix of the root of the blob with the task's training metrics.
 
-The chain names only the blob of the losses, whose readers accept nothing else in it. A verifier of a release up to
-0.6.1 cannot follow such a URL, and asks its node for the checkpoint, as it does for any URL that fails."""
+The chain names only the blob of the losses, whose readers accept nothing else in it.
+"""
 LISTING = "\u00a7elsewhere"
 """The tensor of a file that holds its listing. No program can have one of that name, which is not ASCII."""
 MAX_LISTING_BYTES = 4 * 1024 * 1024

@@ -116,7 +116,7 @@ def _find_circumstance(verified: Verified, run: _Run, attempt: Attempt, failure:
             "explains at most a part of that"
         )
     if find_environment(verified) is None:
-        return "The folder does not say which libraries made it, and earlier releases seeded scripts in another way"
+        return "The folder does not say which libraries made it"
     if loop is not None and not attempt.comparison.agrees and loop.find_checkpoint():
         return "The script may have resumed from a checkpoint"
     return run.syntax.describe_variation()

@@ -100,7 +100,9 @@ class ScoreMatcher:
     def _confirm(self, scores: list[Score], call: _EvaluateCall) -> Evaluation:
         options = self._options
         recomputes = bool(options.replay or not options.spot_check)
-        check = ScoreCheck(call, None, options.spot_check, (), recomputes, self._may_load, options.threads)
+        check = ScoreCheck(
+            call, None, options.spot_check, (), recomputes, self._may_load, options.threads, may_defer=True
+        )
         try:
             confirm_scores(replace(self._verified, scores=scores), check)
         except InvalidCertificate as error:

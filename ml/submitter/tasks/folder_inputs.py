@@ -94,15 +94,15 @@ class _Update:
 
     def add(self, task: SettledTask, given: Bundle | None) -> None:
         """Stage a task's inputs. They are in the bundle that this machine submitted, or in the ``given`` one."""
+        if not task.origins or task.id == self.certified.last.id:
+            # No root tells whether another bundle was compiled in the same way.
+            self._add_environment(task, given if task.is_local else kept_bundle(task.id))
         if task.is_private:
             self.private_tasks += 1
             return
         bundles = list_bundles(task.id, given)
         is_in_lineage = task.id in self.certified.lineage  # any other task evaluates the folder's weights
         is_first = is_in_lineage and not task.spec.base and not task.origins
-        if not task.origins or task.id == self.certified.last.id:
-            # No root tells whether another bundle was compiled in the same way.
-            self._add_environment(task, given if task.is_local else kept_bundle(task.id))
         if is_in_lineage and resumes_origin(self.certified, task):
             return  # a later part of a recording, of which the first part has all the inputs
         self._add_scalars(task.spec, bundles)

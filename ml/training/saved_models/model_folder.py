@@ -147,7 +147,7 @@ def write_finished(
                 findings.doubt(CONFIGURATION, OUTDATED_FORMAT)
             card = render_card(certified, findings, weights_path.name, details)
             digests = {path: hash_file(staging / path) for path in (weights_path.name, *model_format.module_files)}
-            # The init program has the companions' digests, and release 0.4.0 refuses subjects that it does not know.
+            # The init program has the companions' digests, and `parse_statement` accepts none of them as a subject.
             subjects = {path: data for path, data in covered.items() if path not in model_format.companions}
             digests |= {path: sha256_of(data) for path, data in (subjects | {CARD_FILE: card}).items()}
             written = files | {CERTIFICATE_FILE: encode_statement(digests, certified, evidence)}

@@ -12,7 +12,7 @@ import pytest
 from solvent.ml.capture.host.child_process import run_capture
 from solvent.ml.certificates.scripts import trainings
 from solvent.ml.submitter.tasks import task_files
-from solvent.ml.training.environment import Environment
+from solvent.ml.training.environment import RUNNING, Environment
 from tests.solvent.certificates.scripts import check, describe_claim, publish, write_notebook
 from tests.solvent.certificates.verifying import capture_here, list_standings, verify
 from tests.support.folder_state import read_folder_state
@@ -82,7 +82,7 @@ def scored(notebook: Notebook) -> Notebook:
 
 def state_environment(threads: int, **versions: str) -> None:
     for path in Path("model").rglob("environment-*"):
-        path.write_bytes(Environment(threads, versions).encode())
+        path.write_bytes(Environment(threads, RUNNING | versions).encode())
 
 
 def test_a_script_confirms_its_training_and_score_and_is_then_stopped(scored: Notebook) -> None:

@@ -28,7 +28,7 @@ def list_standings(document: dict[str, Any]) -> dict[str, str]:
 
 def capture_here(file: Path, arguments: list[str]) -> None:
     """Stand in for the subprocess that compiles a task file, which would import PyTorch again each time."""
-    flags = ("--for-verification", "--cache-weights", "--as-script", "--as-0-5")
+    flags = ("--for-verification", "--cache-weights", "--as-script")
     folder, *words = (word for word in arguments if word not in flags)
     options = dict(zip(words[::2], map(int, words[1::2]), strict=True))
     sizes = (options.get("--steps"), options.get("--batch-size"))
