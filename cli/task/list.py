@@ -14,7 +14,7 @@ from solvent.cli.task.fees import list_task_fees
 from solvent.cli.task.options import JSON, in_options
 from solvent.cli.task.report import count_updates, name_kind, task_document
 from solvent.client import Client
-from solvent.ml.submitter.accounting.journal import EntryState, Journal, list_runs
+from solvent.ml.submitter.accounting.journal import BUILT_IN_PLANS, EntryState, Journal, list_runs
 from solvent.ml.submitter.accounting.task_names import list_names
 from solvent.ml.submitter.pricing.costs import has_pruned_payments, paid_for
 from solvent.ml.submitter.tasks.snapshots import find_tasks
@@ -104,7 +104,7 @@ def _print_tasks(
 
 def _run_document(run: Journal, tasks: Mapping[bytes, Task]) -> dict[str, Any]:
     """Return a run as JSON. ``tasks`` are from the chain, which is more up to date than the journal."""
-    plan_path, _ = run.plan
+    plan_path = BUILT_IN_PLANS.get(run.plan.name, run.plan.name)
     plan_name = "Evaluation" if run.evaluation_digest else plan_path.rpartition(":")[2]
     paid = 0
     task_ids = []

@@ -11,16 +11,15 @@ import click
 from click import option
 
 from solvent.cli.commands import Command
-from solvent.cli.output import fail, warn
+from solvent.cli.output import warn
 from solvent.cli.suri import read_secret
 from solvent.cli.task import options as shared
-from solvent.cli.task.options import SECTIONS, name_options, take_request
+from solvent.cli.task.options import SECTIONS, take_request
 from solvent.cli.task.run_steps import follow_run, require_writable, start_run
 from solvent.client import Client
 from solvent.ml.submitter.launch.cost_cap import create_within_budget
 from solvent.ml.submitter.run import Run
 from solvent.ml.workloads.sweep import Sweep
-from solvent.runtime.errors import SolventError
 
 
 @click.command(cls=Command, sections=SECTIONS)
@@ -45,18 +44,14 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
     secret_key = read_secret(options["suri"])
     request = take_request(options, file)
     budget = options["budget"]
-    try:
-        with Client(url) as client:
-            plan = Sweep.parse(choices)
-            create = partial(
-                Run.create, secret_key, client, file, plan, request, "", options["steps"], options["batch_size"]
-            )
-            run = create_within_budget(client, request, plan, budget, create)
-            _warn_if_unrankable(run)
-            start_run(run, out, as_json, budget, options["yes"])
-            follow_run(run, out, as_json, options["suri"])
-    except SolventError as error:  # exit code 1, as released, also for a wrong request
-        fail(name_options(error))
+    with Client(url) as client:
+        plan = Sweep.parse(choices)
+        sizes = options["steps"], options["batch_size"]
+        create = partial(Run.create, secret_key, client, file, plan, request, "", *sizes)
+        run = create_within_budget(client, request, plan, budget, create)
+        _warn_if_unrankable(run)
+        start_run(run, out, as_json, budget, options["yes"])
+        follow_run(run, out, as_json, options["suri"])
 
 
 def _warn_if_unrankable(run: Run) -> None:

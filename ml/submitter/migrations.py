@@ -20,6 +20,8 @@ from solvent.client import Client
 from solvent.machine.atomic_files import write_atomically
 from solvent.machine.directories import data_path
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, NewerFormat
+from solvent.runtime import codec
+from solvent.runtime.errors import CodecError
 from solvent.runtime.pallets import tasks
 
 Stored = dict[str, Any]
@@ -80,9 +82,8 @@ def _migrate_journal_to_1(journal: Stored) -> None:
     name, values = journal["plan"]
     journal["plan"] = [PLAN_NAMES.get(name, name), values]
 
-    # `limit` and `max_fee` left fees uncapped. With those paid so far on top, what is left for tasks stays the same.
-    if not journal.pop("covers_fees", True):
-        journal["limit"] += journal["fees"]
+    # `limit` and `max_fee` left fees uncapped. The same amount now covers them too, so a run may stop and ask for more.
+    journal.pop("covers_fees", None)
 
     for entry in journal["entries"]:
         # 0.4.0 did not record whether or when a task was sent, which later releases stored as -1. None meant unsent.
@@ -92,6 +93,24 @@ def _migrate_journal_to_1(journal: Stored) -> None:
 
 
 JOURNAL = Format((_migrate_journal_to_1,))
+
+
+# --- Worker snapshots, which are encoded records. Releases 0.5.0 to 0.7.0 wrote a third field, and 0.4.0 no file.
+
+
+class _SnapshotWithFlag(codec.Record, tag="WorkerSnapshot"):
+    entries: tuple[tuple[bytes, bytes], ...]
+    submitter: bytes
+    may_split: bool
+
+
+def migrate_worker_snapshot(data: bytes) -> bytes:
+    """Return the encoding of a snapshot in today's layout. Any other bytes are returned as they are."""
+    try:
+        snapshot = codec.decode(data, _SnapshotWithFlag, len(data))
+    except CodecError:
+        return data
+    return codec.encode(("WorkerSnapshot", snapshot.entries, snapshot.submitter))
 
 
 # --- Notes. Releases 0.2.0 to 0.7.0 wrote format 0.

@@ -548,15 +548,13 @@ class Run:
                 elif task.status == tasks.TaskStatus.CANCELLED and find_shortage(self.client, entry.task, task):
                     cause = "A cancelled task lacks the workers that it required"
             if cause:
-                self._price_for_current_workers(self.builder.worker_snapshot.may_split)
+                self._price_for_current_workers()
         if cause:
             log_new_estimate(cause, patiently(self.client, self._list_guarantees))
 
-    def _price_for_current_workers(self, may_split: bool = True) -> None:
+    def _price_for_current_workers(self) -> None:
         """Store today's workers with the run, so that every later round and process sizes its audits for the same."""
-        worker_snapshot = patiently(
-            self.client, partial(take_worker_snapshot, self.client, self.journal.account, may_split)
-        )
+        worker_snapshot = patiently(self.client, partial(take_worker_snapshot, self.client, self.journal.account))
         write_worker_snapshot(worker_snapshot, self.folder)
         self.builder.reprice(worker_snapshot)
 

@@ -46,6 +46,14 @@ def each(*patterns: str) -> pytest.MarkDecorator:
 each_chain = each("dev.tar.xz", "rehearsed.tar.xz", "upgraded.tar.xz")
 
 
+def upgrade_notebook(file: Path, folder: Path) -> Path:
+    """Copy the notebook beside a file, with the changelog's upgrade step applied."""
+    source = file.with_name("notebook.py").read_text(encoding="utf-8")
+    copy = folder / "notebook.py"
+    copy.write_text(source.replace("limit=", "budget="), encoding="utf-8")
+    return copy
+
+
 def expected(file: Path) -> dict[str, Any]:
     """What the release that made a file has recorded."""
     return json.loads((file.parent / "expected.json").read_text())
@@ -189,7 +197,7 @@ def test_a_certified_folder_verifies_unless_a_weight_has_changed(file: Path, tmp
 @pytest.mark.thorough(except_cases=["0.6.0/certified.tar.xz"])
 @each("certified.tar.xz")
 def test_a_certified_training_replays_from_its_notebook(file: Path, tmp_path: Path) -> None:
-    report = verify(file, unpack(file, tmp_path), "--task", file.with_name("notebook.py"), "--replay", "all")
+    report = verify(file, unpack(file, tmp_path), "--task", upgrade_notebook(file, tmp_path), "--replay", "all")
     assert report["verdict"] == "verified", report
     checked = [claim["subject"] for claim in report["claims"] if claim["standing"] == "checked"]
     assert checked == ["training", "computation"]
@@ -217,4 +225,4 @@ def test_a_notebook_loads_its_models_and_pays_nothing(
         monkeypatch.setattr("solvent.ml.submitter.Request", LaterRequest)
     with running_node(unpack(file.with_name("dev.tar.xz"), tmp_path)) as (_, client):
         monkeypatch.setenv("SOLVENT_URL", client.url)
-        assert runpy.run_path(str(file))["first_biases"] == expected(file)["notebook"]
+        assert runpy.run_path(str(upgrade_notebook(file, tmp_path)))["first_biases"] == expected(file)["notebook"]

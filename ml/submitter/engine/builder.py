@@ -106,7 +106,7 @@ class Builder:
     @cached_property
     def worker_snapshot(self) -> WorkerSnapshot:
         """The workers for whom the run was priced."""
-        return read_worker_snapshot(self.folder) or take_worker_snapshot(self.client, may_split=False)
+        return read_worker_snapshot(self.folder) or take_worker_snapshot(self.client)
 
     def reprice(self, worker_snapshot: WorkerSnapshot) -> None:
         """Price the tasks that are still to come for other workers."""

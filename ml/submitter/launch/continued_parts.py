@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
-from solvent.ml.submitter.engine.builder import Compile
 from solvent.ml.submitter.inputs.schedule_parts import has_same_steps, resumes
 from solvent.ml.submitter.plan import Parts
 from solvent.ml.submitter.pricing.costs import paid_for
@@ -22,7 +21,7 @@ if TYPE_CHECKING:
 def create_in_parts(
     secret_key: bytes,
     client: Client,
-    source: Source | Compile,
+    source: Source,
     plan: Parts,
     request: Request,
     steps: int | None = None,

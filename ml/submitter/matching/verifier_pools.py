@@ -59,7 +59,6 @@ class Pools:
     ) -> None:
         self.market: MarketParameters = client.read(system.PARAMETERS).market
         self.allowlist = allowlist
-        self.may_split = worker_snapshot.may_split
         self.omits_frozen = False
         """Whether the task's demands leave its frozen tensors out, which older workers cannot do."""
         self._programs = bundle.record.train, bundle.record.init

@@ -13,6 +13,7 @@ from typing import Any
 from solvent.client import Client
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter.errors import JournalUnreadable
+from solvent.ml.submitter.migrations import migrate_worker_snapshot
 from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.errors import CodecError
 from solvent.runtime.pallets import balances, caps, workers
@@ -41,11 +42,9 @@ class WorkerSnapshot(Record):
 
     entries: tuple[tuple[bytes, bytes], ...]
     submitter: bytes
-    may_split: bool
-    """False for a run of release 0.4.0 or earlier, whose budget does not cover more verifiers than it asked for."""
 
 
-def take_worker_snapshot(client: Client, submitter: bytes = b"", may_split: bool = True) -> WorkerSnapshot:
+def take_worker_snapshot(client: Client, submitter: bytes = b"") -> WorkerSnapshot:
     """Read the workers from a node."""
     entries = {}
     rosters: dict[str, list[bytes]] = {role: [] for role in workers.ROLES}
@@ -59,7 +58,7 @@ def take_worker_snapshot(client: Client, submitter: bytes = b"", may_split: bool
                 rosters[value.role].append(value.account)
     for role, accounts in rosters.items():
         entries[workers.ROSTER.key(role)] = encode(tuple(accounts))
-    return WorkerSnapshot(tuple(entries.items()), submitter, may_split)
+    return WorkerSnapshot(tuple(entries.items()), submitter)
 
 
 def write_worker_snapshot(worker_snapshot: WorkerSnapshot, folder: Path) -> None:
@@ -68,10 +67,11 @@ def write_worker_snapshot(worker_snapshot: WorkerSnapshot, folder: Path) -> None
 
 
 def read_worker_snapshot(folder: Path) -> WorkerSnapshot | None:
-    """Return the snapshot of a run, or None if its release took none. Raises `JournalUnreadable`."""
+    """Return the snapshot of a run, or None if its folder has none. Raises `JournalUnreadable`."""
     path = folder / SNAPSHOT_FILE
     try:
-        worker_snapshot: WorkerSnapshot = decode(path.read_bytes(), WorkerSnapshot, MAXIMUM_BYTES)
+        data = migrate_worker_snapshot(path.read_bytes())
+        worker_snapshot: WorkerSnapshot = decode(data, WorkerSnapshot, MAXIMUM_BYTES)
     except FileNotFoundError:
         return None
     except (OSError, CodecError) as error:

@@ -80,8 +80,6 @@ def divide_audit(segments: int, verifiers: int) -> tuple[int, int]:
 def split_audit(pools: Pools, spec: TaskSpec, options: Options) -> TaskSpec:
     """Return a task with its audit divided among more verifiers, if its stake keeps too many of them out."""
     unsplit = pools.estimate(spec, options)
-    if not pools.may_split:
-        return spec
     if not any(exclusion.reason in LOCK_REASONS for exclusion in unsplit.pool.exclusions):
         return spec
 
@@ -181,8 +179,7 @@ def _list_choices(
 
     choices = []
     for spec, options in feasible:
-        # The budget of an earlier release's run covers the audits that deter its value if all can be drawn.
-        catch_chance = pools.catch_chance(spec, options, chosen=True) if pools.may_split else pools.market.catch_chance
+        catch_chance = pools.catch_chance(spec, options, chosen=True)
         if catch_chance:
             choices.append(_price(client, bundle, spec, options, catch_chance))
     if not choices:

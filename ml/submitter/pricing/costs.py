@@ -5,9 +5,7 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import TYPE_CHECKING, cast
 
-from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
-from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.matching.market import reserves_for
 from solvent.ml.submitter.pricing.block_space import validate_depth
 from solvent.ml.submitter.pricing.proxy_fees import find_limit_for_proxies
@@ -67,12 +65,6 @@ def price_covering_fees(
 def maximum_cost(estimate: Estimate) -> int:
     """Return a task's maximum cost if it settles, which refunds the listing fee."""
     return estimate.escrow - estimate.listing_fee
-
-
-def require_affordable(fee: int, max_fee: int | None) -> None:
-    """Raise `BudgetExceeded` if a submission may cost more than allowed."""
-    if max_fee is not None and fee > max_fee:
-        raise BudgetExceeded(f"it may cost {show_amount(fee, 'up')}, more than `max_fee` {format_amount(max_fee)}")
 
 
 def has_pruned_payments(task: Task) -> bool:

@@ -204,9 +204,9 @@ def _describe_shape(shape: tuple[int, ...] | None) -> str:
     return "missing" if shape is None else f"of shape {list(shape)}"
 
 
-def fetch_trained(client: Client, task_id: bytes, bundle: Bundle | None, have: Tensors | None = None) -> Trained:
-    """Download a settled task's result, except frozen weights that are in ``have``. Raises `SolventError`."""
-    state = fetch_final_state(client, task_id, have)
+def fetch_trained(client: Client, task_id: bytes, bundle: Bundle | None) -> Trained:
+    """Download a settled task's result. Raises `SolventError`."""
+    state = fetch_final_state(client, task_id)
     if bundle is not None:
         return Trained(task_id, state, bundle)
     spec = take_snapshot(client, task_id).task.spec
@@ -305,7 +305,7 @@ def write_folder(
     return tensor_count
 
 
-def fetch_final_state(client: Client, task_id: bytes, have: Tensors | None = None) -> Tensors:
+def fetch_final_state(client: Client, task_id: bytes) -> Tensors:
     """Download a settled task's final state, and verify it against the chain. Raises `SolventError`."""
     task = take_snapshot(client, task_id).task
     if task.status != SETTLED:
@@ -314,7 +314,7 @@ def fetch_final_state(client: Client, task_id: bytes, have: Tensors | None = Non
     if end is None:
         raise NoResult(f"task {task_id.hex()} is settled, but the chain does not record where its model is")
     _require_settled_origins(client, task_id)
-    state, _ = fetch_end(client, task_id, end, have)
+    state, _ = fetch_end(client, task_id, end)
     return state
 
 

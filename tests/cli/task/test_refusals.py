@@ -122,7 +122,7 @@ def test_training_that_diverges_ends_as_defined_and_is_reported(tmp_path: Path) 
 @pytest.mark.parametrize(
     ("values", "message"), [("lr=0.1", "2 to 64 can be compared"), ("lr", "NAME=VALUE,VALUE, such")]
 )
-def test_a_wrong_sweep_exits_with_1_as_released(tmp_path: Path, values: str, message: str) -> None:
+def test_a_wrong_sweep_is_a_usage_error(tmp_path: Path, values: str, message: str) -> None:
     result = CliRunner().invoke(command, ["sweep", str(write(tmp_path)), "--set", values, "--from", "//Alice"])
-    assert result.exit_code == 1
+    assert result.exit_code == 2
     assert message in result.output

@@ -11,6 +11,6 @@ classes = points[:, :2].argmax(dim=1)
 torch.manual_seed(1)
 model = nn.Sequential(nn.Linear(5, 6), nn.Tanh(), nn.Dropout(0.25), nn.Linear(6, 2))
 optimizer = optim.Adam(model.parameters(), lr=0.02)
-solvent.train(model, nn.CrossEntropyLoss(), optimizer, (points, classes), steps=6, batch_size=16, limit=1)
+solvent.train(model, nn.CrossEntropyLoss(), optimizer, (points, classes), steps=6, batch_size=16, budget=1)
 
 first_biases = [model[0].bias.tolist()]

@@ -9,10 +9,12 @@ import tarfile
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from solvent.ml.submitter import migrations
+from solvent.ml.submitter.accounting.budget import Budget
 from solvent.ml.submitter.accounting.journal import (
     BUILT_IN_PLANS,
     JOURNAL_FILE,
@@ -23,7 +25,8 @@ from solvent.ml.submitter.accounting.journal import (
     read_request,
 )
 from solvent.ml.submitter.accounting.task_names import NOTE_FILE, read_note, read_notes, write_note
-from solvent.ml.submitter.errors import JournalUnreadable, NewerFormat
+from solvent.ml.submitter.errors import BudgetExceeded, JournalUnreadable, NewerFormat
+from solvent.ml.submitter.matching.worker_snapshot import SNAPSHOT_FILE, read_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.plan import Plan, Single
 
 DATA = Path(__file__).resolve().parents[2] / "compat" / "data"
@@ -37,7 +40,7 @@ class OwnPlan(Single):
 
 def enter_home(archive: Path, folder: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     with tarfile.open(archive) as packed:
-        records = [member for member in packed if Path(member.name).name in (JOURNAL_FILE, NOTE_FILE)]
+        records = [member for member in packed if Path(member.name).name in (JOURNAL_FILE, NOTE_FILE, SNAPSHOT_FILE)]
         packed.extractall(folder, records, filter="data")
     monkeypatch.setenv("XDG_DATA_HOME", str(folder / "home"))
     return folder / "home" / "solvent"
@@ -95,11 +98,13 @@ def test_a_plan_of_the_user_keeps_its_path(path: Path) -> None:
     assert (journal.plan.name, read_plan(journal)) == (f"{__name__}:OwnPlan", OwnPlan())
 
 
-@pytest.mark.parametrize(("covers_fees", "budget"), [(False, 1030), (True, 1000)])
-def test_a_cap_that_left_out_fees_leaves_the_same_for_tasks(path: Path, covers_fees: bool, budget: int) -> None:
-    change(path, limit=1000, fees=30, covers_fees=covers_fees)
-    Journal.read(path.parent).write(path.parent)
-    assert Journal.read(path.parent).limit == budget
+def test_a_cap_that_left_out_fees_now_covers_them(path: Path) -> None:
+    (entry,) = json.loads(path.read_text())["entries"]
+    change(path, limit=1000, fees=30, covers_fees=False, entries=[entry | {"paid": 400}])
+    budget = Budget(Mock(), Journal.read(path.parent), Mock())
+    budget.require(escrow=500, fees=70, what="the next task")
+    with pytest.raises(BudgetExceeded, match="resume with a higher `budget`"):
+        budget.require(escrow=500, fees=71, what="the next task")
 
 
 @pytest.mark.parametrize(
@@ -119,6 +124,15 @@ def test_a_task_may_be_paid_unless_its_journal_says_that_it_was_not_sent(
     change(path, entries=[entry | stored])
     (migrated,) = Journal.read(path.parent).entries
     assert (migrated.may_be_paid, migrated.sent_at) == expected
+
+
+def test_the_worker_snapshot_of_a_release_opens_and_is_stored_again(path: Path) -> None:
+    snapshot = read_worker_snapshot(path.parent)
+    assert snapshot is not None
+    assert snapshot.entries
+    assert snapshot.submitter == Journal.read(path.parent).account
+    write_worker_snapshot(snapshot, path.parent)
+    assert read_worker_snapshot(path.parent) == snapshot
 
 
 def test_a_crash_while_a_migrated_journal_is_stored_leaves_the_old_one(

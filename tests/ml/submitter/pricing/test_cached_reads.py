@@ -41,4 +41,4 @@ def test_an_item_is_read_both_decoded_and_as_bytes(client: Client) -> None:
     cached = with_cached_reads(client)
     with mock.patch.object(Client, "call", return_value="0x" + encode(7).hex()):
         assert cached.read(system.NUMBER) == 7
-        assert system.NUMBER.get(build_state(cached, WorkerSnapshot((), b"", may_split=True))) == 7
+        assert system.NUMBER.get(build_state(cached, WorkerSnapshot((), b""))) == 7

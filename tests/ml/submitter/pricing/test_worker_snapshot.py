@@ -17,6 +17,7 @@ from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.errors import JournalUnreadable, PartFailed
 from solvent.ml.submitter.matching import detection_guarantee
 from solvent.ml.submitter.matching.worker_snapshot import SNAPSHOT_FILE
+from solvent.ml.submitter.pricing import audit_sizing
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
@@ -122,22 +123,24 @@ def test_a_cancelled_task_gets_todays_pool_only_if_it_would_wait_again(
     assert any("this replaces the estimate" in line for line in logged) == has_too_few
 
 
-def test_a_run_of_a_release_is_not_split_beyond_its_budget(stage: ReadyStage, client: Any, bundle: Bundle) -> None:
-    run = start(client, bundle, add_small_verifiers(stage, client, bundle))
-    assert reopen(run).quote.rounds[0][0].offer.spec.verifiers == 2
-    (run.folder / SNAPSHOT_FILE).unlink()
-    assert reopen(run).quote.rounds[0][0].offer.spec.verifiers == 1
-
-
-def test_an_interrupted_task_of_a_release_keeps_its_id_and_gets_the_estimate_of_its_own_terms(
-    stage: ReadyStage, client: Any, bundle: Bundle, logged: list[str]
+def test_a_run_without_a_snapshot_is_priced_for_the_workers_of_today(
+    stage: ReadyStage, client: Any, bundle: Bundle
 ) -> None:
     run = start(client, bundle, add_small_verifiers(stage, client, bundle))
-    worker_snapshot = (run.folder / SNAPSHOT_FILE).rename(run.folder / "aside")
-    run = reopen(run)
-    with mock.patch.object(pay_once, "submit_bundle", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
+    (run.folder / SNAPSHOT_FILE).unlink()
+    assert reopen(run).quote.rounds[0][0].offer.spec.verifiers == 2
+
+
+def test_an_interrupted_task_keeps_its_id_and_gets_the_estimate_of_its_own_terms(
+    stage: ReadyStage, client: Any, bundle: Bundle, logged: list[str]
+) -> None:
+    run = reopen(start(client, bundle, add_small_verifiers(stage, client, bundle)))
+    with (
+        mock.patch.object(audit_sizing, "_list_splits", return_value=[]),
+        mock.patch.object(pay_once, "submit_bundle", side_effect=KeyboardInterrupt),
+        pytest.raises(KeyboardInterrupt),
+    ):
         run.submit_round()
-    worker_snapshot.rename(run.folder / SNAPSHOT_FILE)  # as if `solvent.train` had adopted that task into a new run
 
     (task,) = reopen(run).submit_round()
     assert task == run.journal.entries[0].task
