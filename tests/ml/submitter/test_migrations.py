@@ -20,14 +20,17 @@ from solvent.ml.submitter.accounting.journal import (
     JOURNAL_FILE,
     Journal,
     describe_plan,
+    describe_request,
     list_runs,
     read_plan,
     read_request,
 )
 from solvent.ml.submitter.accounting.task_names import NOTE_FILE, read_note, read_notes, write_note
-from solvent.ml.submitter.errors import BudgetExceeded, JournalUnreadable, NewerFormat
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, JournalUnreadable, NewerFormat
 from solvent.ml.submitter.matching.worker_snapshot import SNAPSHOT_FILE, read_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.plan import Plan, Single
+from solvent.ml.submitter.request import Request
+from solvent.ml.workloads.shards import Shards
 
 DATA = Path(__file__).resolve().parents[2] / "compat" / "data"
 HOMES = sorted(DATA.glob("*/home.tar.xz"))
@@ -171,3 +174,44 @@ def test_a_damaged_journal_says_so_and_hides_no_other(path: Path, text: str) -> 
     with pytest.raises(JournalUnreadable, match="restore it"):
         Journal.read(path.parent)
     assert list_runs() == {}
+
+
+def test_a_workload_of_shards_becomes_a_run_also_after_a_crash(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    first, second, sent, root = (bytes([number]) * 32 for number in range(1, 5))
+    workload = {
+        "seed": {"first": "7"},
+        "fees": {"0": "60"},
+        "0": {"0": first.hex(), "1": second.hex()},
+        "ends-0": {"1": root.hex()},
+        "settled": {second.hex(): "30"},
+        "1": {"0": sent.hex()},
+        "sent": {sent.hex(): "abcd"},
+    }
+    agreed = {"shards": 2, "rounds": 3, "steps": 24, "readers": [], "price_limit": 5, "most": 900}
+    folder = tmp_path / "solvent" / "workloads" / "old"
+    folder.mkdir(parents=True)
+    (folder / "workload.json").write_text(json.dumps(workload))
+    (folder / "agreed.json").write_text(json.dumps(agreed))
+    client = Mock(url="node", genesis_hash=lambda: bytes(32))
+    client.read.return_value = Mock(submitter=b"me", estimate=Mock(escrow=100))
+
+    def migrate(account: bytes = b"me") -> Path | None:
+        return migrations.migrate_workload(second, client, account, describe_request(Request()), str.upper)
+
+    with pytest.raises(InvalidRequest, match="another account"):
+        migrate(b"you")
+    with monkeypatch.context() as patches:
+        patches.setattr(Path, "rename", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt):
+            migrate()
+    moved = migrate()
+
+    ((listed, journal),) = list_runs().items()
+    assert (listed, migrate()) == (moved, None)
+    assert (journal.name, journal.seed, journal.limit, journal.fees, journal.paid) == ("SHARDS", 7, 900, 60, 30)
+    assert (read_plan(journal), read_request(journal).price_limit) == (Shards(2, 3, "mean"), 5)
+    assert [(finished.task, finished.root) for finished in journal.rounds[0].ranking] == [(second, root)]
+    assert [(entry.task, entry.spec, entry.may_be_paid) for entry in journal.current_entries.values()] == [
+        (sent, b"\xab\xcd", True)
+    ]
