@@ -28,7 +28,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.errors import START_A_CHAIN, NodeUnreachable, ProxyFailed, WaitTimedOut
 from solvent.extrinsics.arguments import require_seed
-from solvent.keys import account_of, seed_of
+from solvent.keys import ProxySeed, account_of, seed_of
 from solvent.machine.directories import data_path
 from solvent.ml.progress import stage
 from solvent.ml.submitter.accounting.journal import (
@@ -154,6 +154,7 @@ class Run:
         self.journal = journal
         self.request = read_request(journal)
         self.builder = make_builder(read_plan(journal), client, folder, self.request, compile_for)
+        self.builder.is_proxy = isinstance(seed, ProxySeed)
         # A builder may fill in the plan's defaults, such as the number of rounds. A resumed run must use the same.
         self.plan = self.builder.plan
         journal.plan = describe_plan(self.plan)
@@ -274,6 +275,7 @@ class Run:
         """Before `start`, divide the same compiled training in another way, or on other terms."""
         bundles = iter(self.builder.bundles.values())
         self.builder = make_builder(plan, self.client, self.folder, request, lambda *_: next(bundles))
+        self.builder.is_proxy = isinstance(self._secret_key, ProxySeed)
         self.plan = self.builder.plan
         self.journal.plan = describe_plan(self.plan)
         self._set_request(request)

@@ -215,7 +215,7 @@ def _price_placement(client: Client, call: tasks.PlaceData) -> int:
 # --- Estimates for a quote, before the calls exist
 
 
-def estimate_fees(
+def estimate_fees(  # noqa: PLR0913 - all that decides the fees
     client: Client,
     request: Request,
     bundle: Bundle,
@@ -223,11 +223,14 @@ def estimate_fees(
     shards: int = 1,
     other_calls: Sequence[tuple[int, int]] = (),
     options: tasks.Options = tasks.NO_OPTIONS,
+    *,
+    is_proxy: bool = False,
 ) -> int:
     """Return the maximum transaction fees and holders' pay for submitting a bundle with an ``init`` program.
 
     :param shards: the task has the samples of one of so many shards.
     :param other_calls: the bytes and weight of each further call that the task needs.
+    :param is_proxy: whether a proxy key signs the calls.
     """
     from solvent.ml.privacy.encryption import sealed_size
 
@@ -247,12 +250,12 @@ def estimate_fees(
         calls.append((0, CALLS["tasks.place_data"] + holders_weight + tensors_weight))
         size = bundle.data_file.stat().st_size // shards + len(bundle.scalars) + sum(start_sizes)
         holders_pay = blobs.pot_for(network.blobs, sealed_size(size + training.tensor_files.HEADER_ALLOWANCE))
-    return _price_calls(client, calls) + holders_pay
+    return _price_calls(client, calls, is_proxy) + holders_pay
 
 
-def estimate_naming_fee(client: Client) -> int:
+def estimate_naming_fee(client: Client, is_proxy: bool) -> int:
     """Return the maximum transaction fee for giving a task a public name."""
-    return _price_calls(client, [(MAXIMUM_NAME, CALLS["tasks.name"])])
+    return _price_calls(client, [(MAXIMUM_NAME, CALLS["tasks.name"])], is_proxy)
 
 
 def measure_submission(
@@ -280,14 +283,15 @@ def _measure_urls(hosting: Hosting) -> int:
     return sum(len(url) + LOCATION_BYTES for url in (*folder_urls, *hosting.data_urls, *hosting.start_urls))
 
 
-def _price_calls(client: Client, calls: Sequence[tuple[int, int]]) -> int:
+def _price_calls(client: Client, calls: Sequence[tuple[int, int]], is_proxy: bool) -> int:
     """Return the maximum transaction fees of calls, given the bytes and weight of each."""
     schedule = client.read(system.PARAMETERS).fees
     multiplier = client.read(MULTIPLIER)
+    proxy_weight = CALLS["proxy.proxy"] if is_proxy else 0
     fees = 0
     for call_length, weight in calls:
         length = call_length + ENVELOPE_BYTES
-        fees += fee_at(schedule, multiplier, length, compute_extrinsic_weight(length, weight))
+        fees += fee_at(schedule, multiplier, length, compute_extrinsic_weight(length, weight + proxy_weight))
     return _allow_for_rise(fees)
 
 

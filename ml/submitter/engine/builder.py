@@ -60,6 +60,8 @@ class Builder:
     """The compiled bundles, by variant."""
 
     def __post_init__(self) -> None:
+        self.is_proxy = False
+        """Whether a proxy key signs the run's calls, which makes each more expensive."""
         self._ends: dict[bytes, Base] = {}
         """The final states that are in memory, by root."""
         self._first_offers: dict[Job, Offer] = {}
@@ -132,7 +134,10 @@ class Builder:
             offer = self._price_first_task(job)
         else:
             offer = self._price_later_task(job, first_step=predecessor.step)
-        fees = estimate_fees(self.client, self.request, offer.bundle, offer.bundle.record.init, options=offer.options)
+        init = offer.bundle.record.init
+        fees = estimate_fees(
+            self.client, self.request, offer.bundle, init, options=offer.options, is_proxy=self.is_proxy
+        )
         return offer, fees
 
     def _price_first_task(self, job: Job) -> Offer:

@@ -74,7 +74,15 @@ class InterimBuilder(Builder):
         part = offer.bundle
         lineage = _measure_lineage(trace_part(bytes(32), bytes(32), part.start_layout, part.start_roots))
         options = _bound_options(offer)
-        return estimate_fees(self.client, self.request, part, part.record.init, other_calls=lineage, options=options)
+        return estimate_fees(
+            self.client,
+            self.request,
+            part,
+            part.record.init,
+            other_calls=lineage,
+            options=options,
+            is_proxy=self.is_proxy,
+        )
 
     def prepare(self, job: Job, done: Sequence[Round], seed: int) -> tuple[Bundle, Submission, int]:
         if not done:

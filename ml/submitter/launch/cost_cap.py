@@ -60,7 +60,7 @@ def quote_maximum(run: Run, public_name: str = "") -> int:
     """
     if not public_name:
         return run.quote.total
-    return run.quote.total + len(run.quote.prices) * estimate_naming_fee(run.client)
+    return run.quote.total + len(run.quote.prices) * estimate_naming_fee(run.client, run.builder.is_proxy)
 
 
 def explain_fees(fees: int, maximum: int) -> str:

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 import solvent
 from solvent.cli.task.main import command
 from solvent.extrinsics.balance_checks import LEFT_FOR_FEES
-from solvent.keys import account_of, seed_of
+from solvent.keys import ProxySeed, account_of, seed_of
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import BudgetExceeded
@@ -20,7 +20,8 @@ from solvent.ml.submitter.matching.market import default_price_limit
 from solvent.ml.submitter.plan import Parts
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.task_files import capture
-from solvent.runtime.pallets import balances, tasks
+from solvent.runtime.crypto import public_key
+from solvent.runtime.pallets import balances, caps, proxy, tasks
 from solvent.runtime.parameters import TOKEN
 from tests.support.submitting import submit_task
 
@@ -112,6 +113,16 @@ def test_the_commands_quote_transaction_fees_and_take_a_budget(me, url, tmp_path
 def bundle(me, tmp_path):
     (tmp_path / "line.py").write_text(TASK_FILE)
     return capture(tmp_path / "line.py", tmp_path / "line")
+
+
+def test_the_quote_of_a_proxy_key_suffices_as_its_budget(me, bundle):
+    key = ProxySeed(seed_of("//Submitter//proxy"), account_of(me.seed))
+    adding = proxy.AddProxy(public_key(key), caps.SUBMITTER, 10 * TOKEN)
+    assert me.client.submit_and_wait(me.seed, "proxy", adding).ok
+    run = Run.create(key, me.client, bundle, request=without_proxies(me))
+    assert run.quote.fees > Run.create(me.seed, me.client, bundle, request=without_proxies(me)).quote.fees
+    run.start(run.quote.total)
+    run.result()
 
 
 def without_proxies(me):
