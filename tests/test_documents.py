@@ -163,7 +163,7 @@ def test_the_table_has_every_parameter_that_a_page_names() -> None:
 
 def commands() -> Iterator[tuple[str, str]]:
     """Every ``solvent ...`` in the pages, with the page that has it."""
-    for page in PAGES:
+    for page in MANUAL:
         text = page.read_text(encoding="utf-8").replace("\\\n", " ")
         quoted = re.findall(r"`solvent ([^`]+)`", re.sub(r"\s*\n\s*", " ", text))
         for line in [*quoted, *re.findall(r"^ *(?:[$#] )?solvent (.*)$", text, flags=re.MULTILINE)]:

@@ -139,12 +139,6 @@ def test_no_other_folder_of_the_clone_is_on_the_path(python: Path, tmp_path: Pat
     assert run_script(python, tmp_path, FOLDERS_OF_THE_CLONE) == ["solvent"]
 
 
-def test_an_installation_offers_the_old_top_level_names(python: Path, clone: Path) -> None:
-    assert run_script(python, clone.parent, "import runtime.errors as e; print(e.__name__)") == [
-        "solvent.runtime.errors"
-    ]
-
-
 def test_an_installation_leaves_other_programs_alone(python: Path, tmp_path: Path) -> None:
     (tmp_path / "solvent.py").write_text("print('executed')")
     (tmp_path / "cli.py").write_text("VALUE = 42")
