@@ -49,38 +49,38 @@ services:
   validator-1:
     <<: *node
     build: {context: ., target: node} # once for all nodes: each build would make another image
-    command: [node, --chain, local-latest, --base-path, /data, --prometheus-external, --alice]
+    command: [node, --chain, local, --base-path, /data, --prometheus-external, --alice]
     volumes: ["validator-1:/data"]
     networks: {solvent: {ipv4_address: "${SOLVENT_SUBNET:-10.30.33}.11"}}
 
   validator-2:
     <<: *node
-    command: [node, --chain, local-latest, --base-path, /data, --prometheus-external, --bob, --bootnodes, &first "/ip4/${SOLVENT_SUBNET:-10.30.33}.11/tcp/30333/p2p/12D3KooWAwkh5KqynskrynefG5YpyJe3LnWfaxQQAQu9DbzjwFEs"]
+    command: [node, --chain, local, --base-path, /data, --prometheus-external, --bob, --bootnodes, &first "/ip4/${SOLVENT_SUBNET:-10.30.33}.11/tcp/30333/p2p/12D3KooWAwkh5KqynskrynefG5YpyJe3LnWfaxQQAQu9DbzjwFEs"]
     volumes: ["validator-2:/data"]
     networks: {solvent: {ipv4_address: "${SOLVENT_SUBNET:-10.30.33}.12"}}
 
   validator-3:
     <<: *node
-    command: [node, --chain, local-latest, --base-path, /data, --prometheus-external, --charlie, --bootnodes, *first, --bootnodes, &second "/ip4/${SOLVENT_SUBNET:-10.30.33}.12/tcp/30333/p2p/12D3KooWFhm1231BgJXjhdHoVteSygD2ivN7uF5yYKEbMFDyjgxb"]
+    command: [node, --chain, local, --base-path, /data, --prometheus-external, --charlie, --bootnodes, *first, --bootnodes, &second "/ip4/${SOLVENT_SUBNET:-10.30.33}.12/tcp/30333/p2p/12D3KooWFhm1231BgJXjhdHoVteSygD2ivN7uF5yYKEbMFDyjgxb"]
     volumes: ["validator-3:/data"]
     networks: {solvent: {ipv4_address: "${SOLVENT_SUBNET:-10.30.33}.13"}}
 
   validator-4:
     <<: *node
-    command: [node, --chain, local-latest, --base-path, /data, --prometheus-external, --dave, --bootnodes, *first, --bootnodes, *second]
+    command: [node, --chain, local, --base-path, /data, --prometheus-external, --dave, --bootnodes, *first, --bootnodes, *second]
     volumes: ["validator-4:/data"]
     networks: {solvent: {ipv4_address: "${SOLVENT_SUBNET:-10.30.33}.14"}}
 
   rpc:
     <<: *node
-    command: [node, --chain, local-latest, --base-path, /data, --prometheus-external, --name, rpc, --rpc-external, --faucet, //Ferdie, --bootnodes, *first, --bootnodes, *second]
+    command: [node, --chain, local, --base-path, /data, --prometheus-external, --name, rpc, --rpc-external, --faucet, //Ferdie, --bootnodes, *first, --bootnodes, *second]
     ports: ["127.0.0.1:${SOLVENT_RPC_PORT:-9944}:9944"]
     volumes: ["rpc:/data"]
     networks: {solvent: {ipv4_address: "${SOLVENT_SUBNET:-10.30.33}.15"}}
 
   rpc-2: # of the verifier and the whistleblower, who need not trust the solver's node
     <<: *node
-    command: [node, --chain, local-latest, --base-path, /data, --prometheus-external, --name, rpc-2, --rpc-external, --bootnodes, *first, --bootnodes, *second]
+    command: [node, --chain, local, --base-path, /data, --prometheus-external, --name, rpc-2, --rpc-external, --bootnodes, *first, --bootnodes, *second]
     volumes: ["rpc-2:/data"]
     networks: {solvent: {ipv4_address: "${SOLVENT_SUBNET:-10.30.33}.16"}}
 

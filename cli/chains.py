@@ -18,7 +18,7 @@ from solvent.cli.paths import UserPath, default_base_path
 from solvent.machine.directories import expand_home
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.node.keystore import write_private
-from solvent.node.networks import CHAINS, LATEST, compute_genesis_hash, local_genesis, read_bootnodes, upgraded_genesis
+from solvent.node.networks import CHAINS, LOCAL_NAMES, TEST_NETWORKS, compute_genesis_hash, read_bootnodes, starting_on
 from solvent.runtime.block import Block
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import NoAuthorities, canonical_json, parse_genesis
@@ -29,11 +29,12 @@ from solvent.text_files import read_text_file
 F = TypeVar("F", bound=Callable[..., object])
 CHAIN_HELP = f"Use this chain: a genesis file, or one of {', '.join(CHAINS)}."
 PINNED = "genesis.json"
-"""The file in a data directory with the genesis that ``--join`` or ``--chain local-latest`` first gave it."""
+"""The file in a data directory with the genesis that ``--join`` or the name of a test network first gave it."""
 
 
 def load_chain(chain: str, template: bool = False) -> dict[str, Any]:
     """Load a chain's genesis, or exit with an error. ``template`` also accepts one without validators."""
+    chain = "local" if chain in LOCAL_NAMES else chain
     if chain not in CHAINS and not expand_home(chain).is_file():
         raise click.BadParameter(
             f"{chain!r} is neither a genesis file nor one of {', '.join(CHAINS)}", param_hint="'--chain'"
@@ -55,17 +56,17 @@ def load_chain(chain: str, template: bool = False) -> dict[str, Any]:
 def load_chain_for(chain: str, folder: Path | None) -> dict[str, Any]:
     """Load the genesis to run in a data directory, or exit with an error. Writes nothing.
 
-    Every ``local`` chain has the same genesis hash. So only the directory can tell which of them `LATEST` stood for
-    when its chain began: by its pinned genesis or, if it ran under another name, by its blocks.
+    A test network has the same genesis hash on every runtime. So only the directory can tell on which one its chain
+    began: by its pinned genesis or, if it has none, by its blocks.
     """
-    latest = load_chain(chain)
-    if chain != LATEST or folder is None:
-        return latest
+    newest = load_chain(chain)
+    if chain not in TEST_NETWORKS or folder is None:
+        return newest
     if not (folder / PINNED).exists():
-        return _recall_local_genesis(folder) or latest
+        return _recall_upgrades(TEST_NETWORKS[chain](), folder) or newest
     pinned = load_chain(str(folder / PINNED))
-    if compute_genesis_hash(pinned) != compute_genesis_hash(latest):
-        fail(f"{folder / PINNED} is the genesis of another network than {LATEST}; use another --base-path")
+    if compute_genesis_hash(pinned) != compute_genesis_hash(newest):
+        fail(f"{folder / PINNED} is the genesis of another network than {chain}; use another --base-path")
     return pinned
 
 
@@ -74,8 +75,8 @@ def has_database(folder: Path) -> bool:
     return (folder / "db" / "CURRENT").is_file()
 
 
-def _recall_local_genesis(folder: Path) -> dict[str, Any] | None:
-    """Return the ``local`` genesis under which a data directory's blocks were made; None if it has no blocks."""
+def _recall_upgrades(genesis: dict[str, Any], folder: Path) -> dict[str, Any] | None:
+    """Return a genesis with the upgrade under which a data directory's blocks were made; None if it has no blocks."""
     if not has_database(folder):
         return None
     try:
@@ -89,14 +90,12 @@ def _recall_local_genesis(folder: Path) -> dict[str, Any] | None:
             version = system.RUNTIME_VERSION.get(ledger.state())
     except (SolventError, OSError) as error:
         fail(str(error))
-    if version == system.FIRST_RULES:
-        return local_genesis()
     activated = ledger.upgrades.keys() - {system.FIRST_RULES}
-    if not activated:  # the first block is not final yet, or warp sync skipped it
-        return upgraded_genesis(version)
+    if not activated:  # there was none, its block is not final yet, or warp sync skipped it
+        return starting_on(version, genesis)
     # Version 1 has no votes, so the first upgrade was the genesis file's.
     first = min(activated)
-    return {**local_genesis(), "upgrades": {str(first): ledger.upgrades[first]}}
+    return {**genesis, "upgrades": {str(first): ledger.upgrades[first]}}
 
 
 def pin_genesis(genesis: dict[str, Any], folder: Path) -> None:

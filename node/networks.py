@@ -1,7 +1,7 @@
 """Multi-validator networks: their genesis, and a node's network configuration.
 
 ``local`` and ``testnet`` are networks whose keys everybody knows (``--alice`` to ``--ferdie``), for trying things out.
-Both start on runtime version 1, ``local-N`` on version N, and ``local-latest`` on the newest sealed one.
+Both start on the newest sealed runtime, and a data directory keeps the one that it started with.
 ``canary`` and ``mainnet`` are templates: the founder of such a network writes its authorities into the genesis file.
 """
 
@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -40,8 +39,6 @@ from solvent.text_files import read_text_file
 
 KNOWN_VALIDATORS = ("Alice", "Bob", "Charlie", "Dave", "Eve", "Ferdie")
 LOCAL_VALIDATORS = KNOWN_VALIDATORS[:4]
-LATEST = "local-latest"
-"""The ``local`` network on the newest sealed runtime. A data directory keeps the runtime that it started with."""
 QUIET_SLOTS = 3
 """Slots in which a validator that lives is heard: it repeats its votes every other slot."""
 MAX_BOOTNODES = 64
@@ -147,25 +144,24 @@ def _known(names: Sequence[str]) -> list[Validator]:
 def _large_development_genesis() -> dict[str, Any]:
     """Return the genesis of a development chain whose blocks have a network's weight limit from the start.
 
-    Those of ``dev`` have half of it before runtime version 7. Users have stored this chain, so it stays.
+    Those of ``dev`` get it in block 1, so only the genesis hashes differ. Users have stored this chain, so it stays.
     """
     parameters = {"block": {"weight_limit": TESTNET.block.weight_limit}}
     return {**development_genesis(), "id": "dev-large", "parameters": parameters}
 
 
 def local_genesis() -> dict[str, Any]:
-    """Return the genesis of the network of Alice, Bob, Charlie and Dave."""
+    """Return the genesis of the network of Alice, Bob, Charlie and Dave, without upgrades."""
     return build_network_genesis("local", "Solvent Local Network", _known(LOCAL_VALIDATORS))
 
 
-def upgraded_genesis(version: int) -> dict[str, Any]:
-    """Return the ``local`` genesis under a runtime version from its first block. `local_genesis` stays at version 1,
-    since its network may have nodes of release 0.1.0."""
-    return {**local_genesis(), "upgrades": {str(version): 1}}
+def starting_on(version: int, genesis: dict[str, Any]) -> dict[str, Any]:
+    """Return a genesis without upgrades as one that runs a runtime version from its first block. Its hash stays."""
+    return genesis if version == FIRST_RULES else {**genesis, "upgrades": {str(version): 1}}
 
 
 def six_genesis() -> dict[str, Any]:
-    """Return the genesis of the network of six validators, Alice to Ferdie."""
+    """Return the genesis of the network of six validators, Alice to Ferdie, without upgrades."""
     return build_network_genesis("testnet", "Solvent Testnet", _known(KNOWN_VALIDATORS))
 
 
@@ -173,20 +169,22 @@ def template_genesis(preset: str) -> dict[str, Any]:
     """Return a genesis without authorities and balances, for its founder to fill in, on the newest sealed runtime."""
     name = f"Solvent {preset.capitalize()}"
     empty: dict[str, Any] = {"parameters": {}, "authorities": [], "balances": {}}
-    return {"id": preset, "name": name, "preset": preset, **empty, "upgrades": {str(newest_sealed()): 1}}
+    return starting_on(newest_sealed(), {"id": preset, "name": name, "preset": preset, **empty})
 
 
 CHAINS: dict[str, Callable[[], dict[str, Any]]] = {
     "dev": development_genesis,
     "dev-large": _large_development_genesis,
-    "local": local_genesis,
-    **{f"local-{version}": partial(upgraded_genesis, version) for version in DIGESTS if version > FIRST_RULES},
-    LATEST: lambda: upgraded_genesis(newest_sealed()),
-    "testnet": six_genesis,
+    "local": lambda: starting_on(newest_sealed(), local_genesis()),
+    "testnet": lambda: starting_on(newest_sealed(), six_genesis()),
     "canary": lambda: template_genesis("canary"),
     "mainnet": lambda: template_genesis("mainnet"),
 }
 """Chains that go by a name instead of a genesis file."""
+LOCAL_NAMES = ("local", "local-latest", *(f"local-{version}" for version in DIGESTS if version > FIRST_RULES))
+"""The names of ``local``. Users have stored it under each of them."""
+TEST_NETWORKS = {**dict.fromkeys(LOCAL_NAMES, local_genesis), "testnet": six_genesis}
+"""The names whose upgrades depend on the release that began a data directory, and their genesis without upgrades."""
 
 
 class Inviter(Protocol):

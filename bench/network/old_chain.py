@@ -24,7 +24,7 @@ from solvent.chain.consensus.slots import SlotClock, is_primary
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.storage.db import Database
 from solvent.chain.storage.store import DEFAULT_WINDOW
-from solvent.node.networks import CHAINS, KNOWN_VALIDATORS, LATEST, VALIDATOR_STAKE, development_session
+from solvent.node.networks import CHAINS, KNOWN_VALIDATORS, VALIDATOR_STAKE, development_session
 from solvent.rpc.index.follower import Indexes
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import balances, session, staking, system
@@ -71,7 +71,7 @@ def produce_old_chain(
     :param genesis: its validators must be among Alice to Ferdie, and the development accounts must have balances.
     :raises ValueError: if the tasks and terms need more blocks.
     """
-    genesis = genesis or CHAINS[LATEST]()
+    genesis = genesis or CHAINS["local"]()
     signers = [development_session(name) for name in (*KNOWN_VALIDATORS, GUEST)]
     with Database(folder / "db") as database:
         ledger = open_ledger(database, genesis, DEFAULT_WINDOW, is_primary)

@@ -34,7 +34,7 @@ from solvent.chain.storage.db import Database
 from solvent.cli.processes import ANY_RPC_PORT, Child, solvent_command
 from solvent.client import Client
 from solvent.node.keystore import SeedSigner
-from solvent.node.networks import CHAINS, LATEST, LOCAL_VALIDATORS, development_session
+from solvent.node.networks import CHAINS, LOCAL_VALIDATORS, development_session
 from solvent.runtime import merkle
 from solvent.runtime.crypto import sign, verify
 from solvent.runtime.errors import SolventError
@@ -146,7 +146,7 @@ def fresh_ledger(genesis: dict[str, Any], window: int | None = 256) -> Iterator[
 
 def build_genesis_file() -> tuple[dict[str, Any], list[SeedSigner]]:
     """Return the genesis of the benchmark's chains, and its validators' session keys."""
-    return CHAINS[LATEST](), [development_session(name) for name in LOCAL_VALIDATORS]
+    return CHAINS["local"](), [development_session(name) for name in LOCAL_VALIDATORS]
 
 
 class NullVoter:

@@ -31,10 +31,10 @@ from solvent.runtime.genesis import (
 def command(chain: str, raw: bool) -> None:
     """Print a network's genesis file (chain spec), with all parameters.
 
-    dev has one author and instant blocks. local-latest has four validators with publicly known keys, epochs of 30 slots
-    and short deadlines. canary and mainnet are templates for tokens of real value: add authorities and balances, check
-    the file with build-spec --chain FILE, and distribute it. All of these run the newest runtime. local and testnet
-    start on runtime version 1, and local-N on version N. dev-large is dev with another genesis hash.
+    dev has one author and instant blocks, and dev-large is dev with another genesis hash. local has four validators
+    with publicly known keys, epochs of 30 slots and short deadlines; testnet has six. canary and mainnet are templates
+    for tokens of real value: add authorities and balances, check the file with build-spec --chain FILE, and distribute
+    it. All of them start on the newest runtime.
     """
     genesis = load_chain(chain, template=True)
     if "raw" not in genesis:

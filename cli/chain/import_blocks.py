@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
+import tempfile
 import time
+from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import click
 
 from solvent.chain.consensus.slots import is_primary
 from solvent.chain.effects import Commit, ReportDefect
 from solvent.chain.ledger import Ledger, open_ledger
-from solvent.chain.storage.archive import ArchiveError, ArchiveImport, read_archive, survey
+from solvent.chain.storage.archive import ArchiveError, ArchiveImport, Contents, read_archive, survey
 from solvent.chain.storage.db import Database
 from solvent.chain.storage.state_window import restore_window
 from solvent.chain.storage.store import Store
-from solvent.cli.chains import chain_options, data_of, load_chain_for, log_runtime_defect
+from solvent.cli.chains import PINNED, chain_options, data_of, load_chain_for, log_runtime_defect
 from solvent.cli.output import fail, progress_bar, say
 from solvent.cli.paths import UserPath
 from solvent.node.config import DEVELOPMENT_WINDOW
-from solvent.runtime.errors import SolventError
+from solvent.node.networks import TEST_NETWORKS, starting_on
+from solvent.runtime.errors import InvalidBlock, SolventError
+from solvent.runtime.releases import DIGESTS
 
 
 @click.command(name="import-blocks")
@@ -36,6 +41,8 @@ def command(chain: str | None, base_path: Path | None, file: Path) -> None:
         fail(f"{folder} holds no chain yet; specify its genesis file with --chain")
     try:
         genesis = load_chain_for(chain or "dev", folder) if chain is not None or base_path is None else None
+        if is_new and chain in TEST_NETWORKS and not (folder / PINNED).exists():
+            genesis = _match_first_block(TEST_NETWORKS[chain](), file) or genesis
         with Database(folder / "db") as database:
             if genesis is not None:
                 ledger = open_ledger(database, genesis, DEVELOPMENT_WINDOW, is_primary)
@@ -47,6 +54,23 @@ def command(chain: str | None, base_path: Path | None, file: Path) -> None:
         fail(f"{file}: {error}")
     except (SolventError, OSError) as error:
         fail(str(error))
+
+
+def _match_first_block(genesis: dict[str, Any], file: Path) -> dict[str, Any] | None:
+    """Return a test network's genesis on the runtime that made the file's first block; None if none accepts it."""
+    with file.open("rb") as source:
+        head, blocks = read_archive(source)
+        first = next(blocks, None)
+    if first is None:
+        return None
+    for version in sorted(DIGESTS, reverse=True):
+        candidate = starting_on(version, genesis)
+        with tempfile.TemporaryDirectory() as scratch, Database(Path(scratch) / "db") as database:
+            ledger = open_ledger(database, candidate, DEVELOPMENT_WINDOW, is_primary)
+            with suppress(InvalidBlock):
+                ArchiveImport(ledger, Contents(head, last=1, proven=1, broken="")).take(first, time.time())
+                return candidate
+    return None
 
 
 def import_file(ledger: Ledger, database: Database, file: Path) -> None:

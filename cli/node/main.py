@@ -29,7 +29,7 @@ from solvent.connection.outdated_runtime import describe_outdated_runtime
 from solvent.known_networks import confirm_network, forget_network
 from solvent.node.config import has_one_author, http_url, local_url
 from solvent.node.genesis_check import validate_startable
-from solvent.node.networks import LATEST, NetworkConfig, describe_known_keys
+from solvent.node.networks import TEST_NETWORKS, NetworkConfig, describe_known_keys
 from solvent.node.upgrades import describe_rules
 from solvent.p2p.addresses import ALL_INTERFACES, parse_address
 from solvent.runtime.crypto import to_ss58
@@ -99,7 +99,7 @@ def command(
     solvent node --chain genesis.json --bootnodes ADDRESS --validator    author and finalize blocks
     solvent node --chain genesis.json --bootnodes ADDRESS --sync warp    warp sync to the finalized head
     solvent node --chain genesis.json --bootnodes ADDRESS --holder @KEY  store tasks' blobs for pay
-    solvent node --chain local-latest --alice --tmp                      run one of four test validators
+    solvent node --chain local --alice --tmp                             run one of four test validators
     solvent node --dev                                                   run a development chain
     solvent node check --chain genesis.json --bootnodes ADDRESS ...      check the setup first
 
@@ -128,7 +128,7 @@ def command(
     if (join or joining.public_addr) and (danger := describe_known_keys(genesis)):
         warn(danger)
     with base_path_of(base_path, temporary, default_folder) as folder:
-        is_pinned = join is not None or chain == LATEST
+        is_pinned = join is not None or chain in TEST_NETWORKS
         try:
             _run(joining.configure(folder, genesis), name or known or folder.name, is_pinned)
         except (SolventError, OSError) as error:
@@ -166,7 +166,8 @@ def check(chain: str | None, base_path: Path | None, joining: Joining, as_json: 
 
     if chain is None and joining.invitation is None:
         raise click.UsageError("specify the network with --chain or --join")
-    genesis, default_folder = _load_genesis(chain, joining.invitation, base_path, temporary=False)
+    # No check needs a test network's upgrades, which may be in a database that the running node has locked.
+    genesis, default_folder = _load_genesis(chain, joining.invitation, base_path, temporary=chain in TEST_NETWORKS)
     if has_one_author(genesis):
         raise click.UsageError("a development chain has no network, so there is nothing to check")
     validate_startable(genesis)

@@ -26,6 +26,7 @@ from solvent.node.session_keys import MAX_KEYS, RotationRefused, SessionKeys, op
 from solvent.runtime.crypto import WrongPassword, to_ss58
 from solvent.runtime.genesis import build_genesis, canonical_json, parse_genesis
 from solvent.runtime.pallets import session
+from solvent.runtime.releases.versions import newest_sealed
 from tests.support.node import solvent
 
 
@@ -86,7 +87,7 @@ def test_a_new_session_key_is_in_the_keystore_before_it_is_used(tmp_path: Path) 
 
 
 def test_a_chain_is_a_file_or_local(tmp_path: Path) -> None:
-    assert load_chain("local") == local_genesis()
+    assert load_chain("local") == {**local_genesis(), "upgrades": {str(newest_sealed()): 1}}
     (tmp_path / "genesis.json").write_text(canonical_json(local_genesis()))
     assert load_chain(str(tmp_path / "genesis.json")) == local_genesis()
     with pytest.raises(click.BadParameter, match="local"):

@@ -12,7 +12,7 @@ from solvent.chain.ledger import open_ledger
 from solvent.chain.network.messages import UPGRADES, ScheduledUpgrade, UpgradeSchedule
 from solvent.node.config import NodeConfig
 from solvent.node.network_service import NetworkNode
-from solvent.node.networks import NetworkConfig, local_genesis, upgraded_genesis
+from solvent.node.networks import NetworkConfig, local_genesis, starting_on
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.stall import LOOK_SECONDS, STALL_SECONDS, StallWatch
 from solvent.node.upgrade_schedules import WARNING_SECONDS, ScheduleWatch
@@ -142,9 +142,9 @@ def test_nodes_on_sockets_compare_their_schedules_and_keep_a_peer_that_refuses(t
 
     async def run() -> None:
         async with trio.open_nursery() as nursery:
-            first = build_node("first", upgraded_genesis(2))
+            first = build_node("first", starting_on(2))
             await nursery.start(first.run)
-            second = build_node("second", upgraded_genesis(4), tuple(first.addresses()))
+            second = build_node("second", starting_on(4), tuple(first.addresses()))
             second.host.serve(f"/{UPGRADES}", refuse)
             await nursery.start(second.run)
             with trio.fail_after(60):

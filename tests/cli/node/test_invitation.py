@@ -30,7 +30,7 @@ from solvent.node.networks import (
     local_genesis,
     read_bootnodes,
     six_genesis,
-    upgraded_genesis,
+    starting_on,
 )
 from solvent.p2p.addresses import parse_address, parse_public_address
 from solvent.rpc.methods.chain import get_genesis
@@ -48,7 +48,7 @@ class StubNode:
     """What the node at any URL answers, or the error that it raises. Mutable."""
 
     def __init__(self) -> None:
-        self.answer: Any = {**upgraded_genesis(2), "bootnodes": [OWN, OTHER]}
+        self.answer: Any = {**starting_on(2, local_genesis()), "bootnodes": [OWN, OTHER]}
 
     def call(self, method: str) -> Any:
         if isinstance(self.answer, Exception):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import json
 import re
 from pathlib import Path
 from types import SimpleNamespace
@@ -21,14 +22,13 @@ from solvent.cli.root import solvent
 from solvent.ml.workers.service.session import Session, run
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.node import networks
-from solvent.node.networks import LATEST
+from solvent.node.networks import TEST_NETWORKS, local_genesis, starting_on
 from solvent.runtime.codec import encode
 from solvent.runtime.releases.versions import newest_sealed
 from tests.scenarios.market import InlineJobs
 from tests.support import validators
 from tests.support.chain import secret_key_of
 
-ROOT = Path(__file__).resolve().parents[3]
 NEWEST = {str(newest_sealed()): 1}
 
 pytestmark = pytest.mark.usefixtures("sealed_only")
@@ -40,19 +40,17 @@ def open_chain(folder: Path, genesis: dict[str, Any]) -> validators.Authorities:
         return validators.Authorities(folder / "db")
 
 
-def test_every_named_chain_that_compose_and_the_manual_start_has_the_newest_runtime() -> None:
-    files = [
-        *ROOT.glob("docker-compose*.yml"),
-        *ROOT.glob("docs/**/*.md"),
-        ROOT / "README.md",
-        ROOT / "cli/node/main.py",
-    ]
-    pattern = r"(?:solvent|\[) ?(?:node|build-spec),? --chain,? ([\w-]+)[, \n`]"
-    names = {name for file in files for name in re.findall(pattern, file.read_text("utf-8"))}
-    names &= networks.CHAINS.keys() - {"dev"}  # a development chain upgrades itself
-    assert LATEST in names
-    for name in names:
-        assert load_chain(name, template=True).get("upgrades") == NEWEST, name
+@pytest.mark.parametrize("name", ["local", "local-latest", "local-2", "testnet", "canary", "mainnet"])
+def test_every_named_network_starts_on_the_newest_runtime(name: str, tmp_path: Path) -> None:
+    assert load_chain(name, template=True)["upgrades"] == NEWEST
+    if name in TEST_NETWORKS:
+        assert load_chain_for(name, tmp_path)["upgrades"] == NEWEST
+
+
+@pytest.mark.extended
+def test_the_printed_genesis_of_a_test_network_has_the_newest_runtime() -> None:
+    printed = CliRunner().invoke(solvent, ["build-spec", "--chain", "testnet"]).stdout
+    assert json.loads(printed)["upgrades"] == NEWEST
 
 
 @pytest.mark.extended
@@ -61,36 +59,48 @@ def test_a_generated_testnet_has_the_newest_runtime(tmp_path: Path) -> None:
     assert load_chain(str(tmp_path / "genesis.json"))["upgrades"] == NEWEST
 
 
-def test_released_names_keep_their_runtime() -> None:
-    plans = [load_chain(name).get("upgrades") for name in ("local", "testnet", "local-2", "local-4")]
-    assert plans == [None, None, {"2": 1}, {"4": 1}]
-
-
 def test_after_a_seal_only_new_data_directories_start_on_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    pin_genesis(load_chain_for(LATEST, tmp_path / "old"), tmp_path / "old")
+    pin_genesis(load_chain_for("local", tmp_path / "old"), tmp_path / "old")
     monkeypatch.setattr(networks, "newest_sealed", lambda: 99)
-    assert load_chain_for(LATEST, tmp_path / "old")["upgrades"] == NEWEST
-    assert load_chain_for(LATEST, tmp_path / "new")["upgrades"] == {"99": 1}
+    assert load_chain_for("local", tmp_path / "old")["upgrades"] == NEWEST
+    assert load_chain_for("local", tmp_path / "new")["upgrades"] == {"99": 1}
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("is_final", [True, False])
-@pytest.mark.parametrize("name", ["local", "local-2", "local-4"])
-def test_blocks_made_under_another_name_keep_their_runtime(tmp_path: Path, name: str, is_final: bool) -> None:
-    with open_chain(tmp_path, load_chain(name)) as chain:
+@pytest.mark.parametrize(("name", "version"), [("local", 1), ("local-2", 2), ("local", 4), ("testnet", 1)])
+def test_a_directory_without_a_genesis_file_keeps_its_runtime(
+    tmp_path: Path, name: str, version: int, is_final: bool
+) -> None:
+    stored = starting_on(version, TEST_NETWORKS[name]())
+    with open_chain(tmp_path, stored) as chain:
         head = chain.grow(2)[-1].hash
         if is_final:
             chain.finalize(head)
-    genesis = load_chain_for(LATEST, tmp_path)
-    assert genesis == load_chain(name)
+    genesis = load_chain_for(name, tmp_path)
+    assert genesis == stored
     with open_chain(tmp_path, genesis) as chain:
         assert chain.ledger.head == head
 
 
+@pytest.mark.extended
+def test_the_exported_blocks_of_an_old_test_network_are_imported_by_its_name(tmp_path: Path) -> None:
+    with open_chain(tmp_path, starting_on(2, local_genesis())) as chain:
+        chain.finalize(chain.grow(2)[-1].hash)
+    file, copy = str(tmp_path / "blocks"), tmp_path / "copy"
+    for arguments in (
+        ["export-blocks", "--base-path", str(tmp_path), file],
+        ["import-blocks", "--chain", "local-2", "--base-path", str(copy), file],
+    ):
+        done = CliRunner().invoke(solvent, arguments)
+        assert done.exit_code == 0, done.output
+    assert load_chain_for("local", copy)["upgrades"] == {"2": 1}
+
+
 def test_a_database_without_blocks_starts_on_the_newest_runtime(tmp_path: Path) -> None:
-    with open_chain(tmp_path, load_chain("local")):
+    with open_chain(tmp_path, local_genesis()):
         pass
-    assert load_chain_for(LATEST, tmp_path)["upgrades"] == NEWEST
+    assert load_chain_for("local", tmp_path)["upgrades"] == NEWEST
 
 
 def test_another_networks_pinned_genesis_is_not_run_as_the_local_one(
@@ -98,7 +108,7 @@ def test_another_networks_pinned_genesis_is_not_run_as_the_local_one(
 ) -> None:
     pin_genesis(load_chain("testnet"), tmp_path)
     with pytest.raises(SystemExit):
-        load_chain_for(LATEST, tmp_path)
+        load_chain_for("local", tmp_path)
     assert "another network" in capsys.readouterr().err
 
 

@@ -32,7 +32,7 @@ from solvent.errors import BadAnswer
 from solvent.finality.steps import is_skip
 from solvent.light import LightClient
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.node.networks import CHAINS, KNOWN_VALIDATORS, LATEST, development_session
+from solvent.node.networks import CHAINS, KNOWN_VALIDATORS, development_session
 from solvent.runtime.block import header_hash
 from solvent.runtime.codec import replace
 from solvent.runtime.crypto import to_ss58
@@ -73,7 +73,7 @@ def train(notebook: Notebook, folder: Path, steps: int) -> nn.Module:
 @pytest.fixture(scope="module")
 def old(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OldNetwork]:
     home = tmp_path_factory.mktemp("old")
-    genesis = CHAINS[LATEST]()
+    genesis = CHAINS["local"]()
     genesis["balances"] |= {to_ss58(account(name)): str(BALANCE) for name in PEOPLE}
     with pytest.MonkeyPatch.context() as monkeypatch, Database(home / "db") as database:
         monkeypatch.setattr(finality_proofs, "MAX_UNSKIPPED_BYTES", 1)
