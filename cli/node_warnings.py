@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
 from typing import Any
 
 from solvent.cli.output import warn
 from solvent.connection.endpoint import Endpoint
-from solvent.connection.failover import FAILURES, check_health
+from solvent.connection.failover import FAILURES
 
 
 def warn_if_behind(node: Endpoint) -> None:
@@ -29,20 +28,11 @@ def _describe_lag(node: Endpoint) -> str:
         return f"is syncing, at block {best:,} of {sync['highestBlock']:,}"
     if not best and not health["peers"]:
         return "has no peers and no blocks yet"
-    age = _find_stale_seconds(node, sync)
+    age = sync["staleSeconds"]  # the node's clock decides, so a wrong one here causes no warning
     if best and age is not None:
         cause = "" if health["peers"] else ", and has no peers"
         return f"is at block {best:,}, which is {_format_age(age)} old{cause}"
     return f"is syncing, at block {best:,}" if health["isSyncing"] else ""
-
-
-def _find_stale_seconds(node: Endpoint, sync: dict[str, Any]) -> int | None:
-    """Return the age of a stale best block. The node's clock decides, so a wrong one here causes no warning."""
-    if "staleSeconds" in sync:
-        seconds: int | None = sync["staleSeconds"]
-        return seconds
-    reported = re.search(r"(\d+) seconds old", check_health(node).detail)  # releases up to 0.6.0
-    return int(reported[1]) if reported else None
 
 
 def _format_age(seconds: int) -> str:

@@ -85,7 +85,7 @@ class StallWatch:
         self._best = ledger.head_number
 
     def _describe_rejected_block(self) -> str:
-        """Describe a block that failed here: the only sign of another schedule on a peer of an earlier release."""
+        """Describe a block that failed here: the only sign of another schedule if its author is not a peer."""
         failure = self._chain.importer.last_failure
         if failure is None or failure.number <= self._finalized:
             return ""

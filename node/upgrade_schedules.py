@@ -2,7 +2,7 @@
 
 A genesis file's ``upgrades`` are outside the genesis hash. So nodes with different ones connect, and later reject each
 other's blocks. Peers exchange their schedules when they connect, only to tell their operators: a schedule is not
-signed, and decides nothing. Releases up to 0.4.0 refuse the request.
+signed, and decides nothing.
 """
 
 from __future__ import annotations

@@ -70,10 +70,6 @@ class BaseHost(ABC):
         """Return the IP address of a connected peer, which shares the blame; empty where there is none."""
         return ""
 
-    def is_paced(self, peer: PeerId) -> bool:
-        """Return False: the base class knows nothing about its peers' send queues."""
-        return False
-
     def hidden_from(self, requester: PeerId) -> tuple[PeerId, ...]:
         """Return no peers: the base class knows nothing about their addresses."""
         return ()

@@ -336,7 +336,6 @@ class SocketHost(BaseHost):
             del self._hosts[peer]
             self.announced.pop(peer, None)
             self._confirmed.pop(peer, None)
-            engine.paced.discard(peer)
             now = now_milliseconds()
             self.book.on_left(peer, now - self._since.pop(peer, now), now)
             self._note_problem(
@@ -367,9 +366,7 @@ class SocketHost(BaseHost):
             with trio.move_on_after(self._limits.ping_timeout_seconds):
                 seen_at = self._hosts.get(peer.id, "")
                 async with open_pipe(engine.host, peer.id, str(IDENTIFY)) as pipe:
-                    named, networks, public, is_paced = await read_identity(pipe, peer.id, seen_at)
-                if is_paced:
-                    engine.paced.add(peer.id)
+                    named, networks, public = await read_identity(pipe, peer.id, seen_at)
                 if networks and self._prefix not in networks:
                     engine.nursery.start_soon(self._disconnect_foreign, peer.id, min(networks))
                     return
@@ -519,9 +516,6 @@ class SocketHost(BaseHost):
         except AnswerInvalid as error:
             self.report(peer, VIOLATION_POINTS, str(error))
             raise
-
-    def is_paced(self, peer: PeerId) -> bool:
-        return self._engine is not None and peer in self._engine.paced
 
     def disconnect(self, peer: PeerId) -> None:
         engine = self._engine

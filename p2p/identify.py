@@ -22,7 +22,7 @@ _log = logging.getLogger(__name__)
 _RECORD_BYTES = 16 * 1024
 _ADDRESSES = 8
 PACED = "/paced/1"
-"""A protocol without requests. Listing it says that a node keeps its send queue short; 0.1.0 and 0.2.0 do not."""
+"""A protocol without requests. The previous release's nodes begin a download slowly from a peer that omits it."""
 _NETWORK = re.compile(r"/solvent/\w{1,64}(?=/)", re.ASCII)
 OTHER_CHAIN_BAN_MILLISECONDS = 60_000
 """How long a node of another chain is refused: soon its owner may have given it the right genesis file."""
@@ -39,7 +39,6 @@ class Identity(NamedTuple):
     addresses: list[Address]
     networks: set[str]
     public: Address | None = None
-    is_paced: bool = False
 
 
 async def read_identity(pipe: Pipe, peer: PeerId, seen_at: str) -> Identity:
@@ -66,7 +65,7 @@ async def read_identity(pipe: Pipe, peer: PeerId, seen_at: str) -> Identity:
         elif not addresses and public is None:
             public = Address(address.kind, address.host, address.port, peer)
     networks = {match[0] for protocol in record.protocols if (match := _NETWORK.match(str(protocol)))}
-    return Identity(addresses, networks, public, any(str(protocol).endswith(PACED) for protocol in record.protocols))
+    return Identity(addresses, networks, public)
 
 
 async def confirm(public: Address, seen_at: str) -> Address | None:

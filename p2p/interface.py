@@ -244,10 +244,6 @@ class Host(Protocol):
         """
         ...
 
-    def is_paced(self, peer: PeerId) -> bool:
-        """Return whether a peer is known to send its gossip ahead of long answers, however many are requested."""
-        ...
-
     def report(self, peer: PeerId, points: int, reason: str) -> None:
         """Lower (negative) or raise a peer's score. At `solvent.p2p.scoring.BAN_SCORE` it is banned for a while."""
         ...

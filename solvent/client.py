@@ -464,10 +464,7 @@ class Client:
         save_blob(self._transport, root, path, max_bytes)
 
     def wanted_blobs(self, roots: Collection[bytes]) -> set[bytes]:
-        """Return those of ``roots`` that were requested from the node and that it does not have.
-
-        :raises RpcFailed: The node runs release 0.1.0, which lacks this method.
-        """
+        """Return those of ``roots`` that were requested from the node and that it does not have."""
         listed = [hex_of_bytes(root) for root in roots]
         pages = [
             listed[start : start + MAX_ROOTS_PER_CALL] for start in range(0, max(len(listed), 1), MAX_ROOTS_PER_CALL)

@@ -23,11 +23,10 @@ from typing import BinaryIO, NamedTuple, Self, cast
 from urllib.parse import urlsplit
 
 from solvent.client import Client
-from solvent.errors import BadArgument, DevChainFailed, NodeUnreachable, RpcFailed
+from solvent.errors import BadArgument, DevChainFailed, NodeUnreachable
 from solvent.interception import AbsentChain, get_stand_in
 from solvent.machine.directories import data_path, expand_home
 from solvent.machine.file_locks import lock_file
-from solvent.outcomes import METHOD_NOT_FOUND
 from solvent.runtime.crypto import from_ss58
 from solvent.terminal import print_line, printable_message
 
@@ -60,7 +59,7 @@ def dev(base_path: str | os.PathLike[str] | None = None, *, chain: str = "dev") 
 
     :param base_path: the chain's folder; by default that of ``solvent dev``, ``~/.local/share/solvent/CHAIN``.
     :param chain: the name of the development chain. ``"dev-large"`` is a second one, with its own genesis hash and
-        folder. Before runtime version 7, its blocks allowed larger programs than those of ``"dev"``.
+        folder.
     :raises DevChainFailed: if another script or node uses the folder, or the chain does not start.
     :raises BadArgument: if ``base_path`` is no path, or ``chain`` is unknown.
     """
@@ -227,14 +226,8 @@ def list_own_workers(client: Client) -> list[OwnWorker]:
     """Return the workers of ``solvent dev --workers``; none for any other node."""
     if not isinstance(client, Client):  # a chain in this process has no node
         return []
-    try:
-        entries = client.call("system_workers")
-    except RpcFailed as error:
-        if error.code != METHOD_NOT_FOUND:
-            raise
-        return []
     own_workers = []
-    for entry in entries:
+    for entry in client.call("system_workers"):
         account = from_ss58(entry["account"])
         failed_tasks = {bytes.fromhex(task[2:]): reason for task, reason in entry["failedTasks"].items()}
         own_workers.append(OwnWorker(entry["role"], account, entry["isStarting"], entry["failure"], failed_tasks))

@@ -19,7 +19,6 @@ from solvent.terminal import printable
 
 R = TypeVar("R", bound=Record)
 
-METHOD_NOT_FOUND = -32601
 ABOUT_MONEY = (
     "InsufficientBalance",
     "KeepAlive",
@@ -76,13 +75,10 @@ def dry_run_error(call: Callable[..., Any], raw: bytes) -> Failure | None:
 
     Returns None if it would succeed, if the node is too busy for a dry run, or if the pool would reject the extrinsic.
     """
-    for method in ("author_tryExtrinsic", "system_dryRun"):  # release 0.1.0 has only the second, for its operator
-        try:
-            return _failure(call(method, "0x" + raw.hex())["error"])
-        except RpcFailed as error:
-            if error.code != METHOD_NOT_FOUND:
-                break
-    return None
+    try:
+        return _failure(call("author_tryExtrinsic", "0x" + raw.hex())["error"])
+    except RpcFailed:
+        return None
 
 
 def _failure(error: dict[str, Any] | None) -> Failure | None:

@@ -21,7 +21,7 @@ from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.workloads.shards import MERGED, Shards
-from solvent.outcomes import METHOD_NOT_FOUND
+from solvent.rpc.errors import METHOD_NOT_FOUND
 from solvent.runtime.crypto import from_ss58
 from solvent.runtime.dispute.records import Verdict
 from solvent.runtime.pallets import disputes, proofs, system, tasks
@@ -173,7 +173,9 @@ class TurnTakingClient:
         return getattr(self.connection, name)
 
     def call(self, method: str, *params: Any) -> Any:
-        """Answer as a node without an index whose mempool is empty."""
+        """Answer as a node without an index whose mempool is empty, and whose disk has no limit."""
+        if method == "blobs_quota":
+            return {"quota": 2**60, "capacity": 2**60, "room": 2**60, "used": 0, "covered": 0, "followsDisk": False}
         if method != "system_accountNextIndex":
             raise RpcFailed(METHOD_NOT_FOUND, f"no method {method}")
         return self.connection.read(system.NONCES, from_ss58(params[0])) or 0

@@ -7,7 +7,7 @@ newest runtime version, and the height at which it will upgrade. A validator tha
 ready. A statement is valid for a day, and is renewed.
 
 Every node stores each active validator's latest statement, and requests statements from one peer at a time. A peer that
-refuses, as releases without this protocol do, is not asked again for an hour.
+refuses is not asked again for an hour.
 """
 
 from __future__ import annotations

@@ -10,9 +10,8 @@ import click
 from solvent.cli.client.recipient import warn_if_unspendable
 from solvent.cli.options import JSON, NODE_URL
 from solvent.cli.output import ACCOUNT, format_amount, print_json, say
-from solvent.client import Client, RpcFailed, WaitTimedOut
+from solvent.client import Client, WaitTimedOut
 from solvent.outcomes import bytes_of_hex, describe_failure, read_outcome
-from solvent.rpc.errors import METHOD_NOT_FOUND
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 
@@ -61,7 +60,7 @@ def request_tokens(client: Client, account: bytes) -> dict[str, Any]:
     first, url = client.finalized_number() + 1, client.active_url
     for _ in range(MAX_REFERRALS):
         with Client(url) as remote:
-            status = _read_status(remote)
+            status = remote.call("faucet_status")
             if status["faucet"] and remote.genesis_hash() == client.genesis_hash():
                 hash_ = remote.call("faucet_request", to_ss58(account))
                 grant = {"account": to_ss58(account), "amount": status["faucet"]["amount"], "hash": hash_}
@@ -72,15 +71,6 @@ def request_tokens(client: Client, account: bytes) -> dict[str, Any]:
     raise FaucetFailed(
         f"the node at {url} has no faucet for this network; ask a holder of SOLV to send some to {to_ss58(account)}"
     )
-
-
-def _read_status(client: Client) -> Any:
-    try:
-        return client.call("faucet_status")
-    except RpcFailed as error:
-        if error.code != METHOD_NOT_FOUND:
-            raise
-        return {"faucet": None, "url": None}
 
 
 def _wait_for(client: Client, hash_: str, number: int) -> int:

@@ -23,7 +23,7 @@ def council(url: str, as_json: bool) -> None:
     if as_json:
         print_json(document)
         return
-    ranks = {account: f"runner-up {rank}" for rank, account in enumerate(document.get("runnersUp", ()), 1)}
+    ranks = {account: f"runner-up {rank}" for rank, account in enumerate(document["runnersUp"], 1)}
     rows = [
         (
             entry["account"],

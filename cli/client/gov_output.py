@@ -143,7 +143,7 @@ def print_voter(client: Client, voter: dict[str, Any]) -> None:
     """Print an account's votes and when its locks expire."""
     clock = Clock(client)
     say(f"Can vote with {format_amount(int(voter['usable']))}; locked {format_amount(int(voter['held']))}")
-    if pledged := int(voter.get("pledged", 0)):  # older nodes lack this field
+    if pledged := int(voter["pledged"]):
         say(f"  {format_amount(pledged)} of these are bonded: they back no jobs, and stay locked if they are unbonded")
     if voter["delegate"]:
         blocks = PERIODS[voter["conviction"]] * client.read(FIGURES).enactment_blocks
@@ -171,7 +171,7 @@ def print_voter(client: Client, voter: dict[str, Any]) -> None:
         say(
             f"  {weight} for each of {names} in the council: withdraw with solvent gov vote-council, without candidates"
         )
-        if voter.get("ballotFree"):
+        if voter["ballotFree"]:
             total = format_amount(int(voter["ballotTotal"]))
             free = clock.until(voter["ballotFree"])
             say(f"  The ballot counted in the last election: its {total} unlock {free} at the earliest")

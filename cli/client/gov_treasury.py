@@ -33,7 +33,7 @@ def treasury(url: str, as_json: bool) -> None:
     say(f"The treasury has {balance} and owes {owed}; next payout {clock.until(document['nextPayment'])}")
     if int(document["owed"]) > int(document["balance"]):
         say(f"Any shortfall is paid later; an installment lapses after {payments.PATIENCE} missed payouts")
-    if document.get("councilBudget") is not None:
+    if document["councilBudget"] is not None:
         say(
             f"Until then the council may approve {show_amount(int(document['councilBudget']), 'down')}; more needs a "
             "referendum"
@@ -70,7 +70,7 @@ def request_payment(options: TxOptions, to: bytes | None, purpose: str, parts: i
         say(f"Created request {event.request}; the council decides with solvent gov approve {event.request}, or reject")
         say(f"A bond of {format_amount(event.bond)} is held until then, and lost if it is rejected")
         with Client(options.url, patience=2.0) as client:
-            budget = client.call("governance_treasury").get("councilBudget")
+            budget = client.call("governance_treasury")["councilBudget"]
         if budget is not None and amount > int(budget):
             say(f"The council may approve only {show_amount(int(budget), 'down')} more in this spend period")
             say(f"For a referendum instead: solvent gov withdraw {event.request}, then solvent gov propose pay")

@@ -1,7 +1,4 @@
-"""``solvent query workers`` and ``solvent query validators``: who takes part, and when each was last seen.
-
-Nodes of earlier releases lack the fields on presence, which are then shown as unknown.
-"""
+"""``solvent query workers`` and ``solvent query validators``: who takes part, and when each was last seen."""
 
 from __future__ import annotations
 
@@ -50,8 +47,8 @@ def list_workers(url: str, as_json: bool) -> None:
 
 
 def _is_unrecorded(worker: dict[str, Any]) -> bool:
-    """Return whether the node says that the chain has no sighting of a worker. An earlier node says nothing."""
-    return "lastSeen" in worker and worker["lastSeen"] is None
+    """Return whether the chain has no sighting of a worker."""
+    return worker["lastSeen"] is None
 
 
 def _explain_unrecorded(client: Client) -> str:
@@ -66,11 +63,10 @@ def _explain_unrecorded(client: Client) -> str:
 
 
 def _describe_worker(worker: dict[str, Any]) -> tuple[str, ...]:
-    status = worker.get("presence", "active" if worker["capacity"] else "paused")
     bond = format_amount(int(worker["bond"]))
     price = f"{int(worker['price']):,}"
     last_seen = NOT_RECORDED if _is_unrecorded(worker) else show_last_seen(worker)
-    return worker["account"], price, bond, str(len(worker["jobs"])), status, last_seen
+    return worker["account"], price, bond, str(len(worker["jobs"])), worker["presence"], last_seen
 
 
 @click.command(name="validators")
@@ -93,24 +89,24 @@ def list_validators(url: str, as_json: bool) -> None:
     rows = []
     for member in answer["validators"]:
         stake = format_amount(int(member["weight"]))
-        status = "absent, leaving" if member.get("absent") else "active"
+        status = "absent, leaving" if member["absent"] else "active"
         rows.append((member["account"], stake, status, show_last_seen(member), show_due_blocks(member)))
-    for candidate in answer.get("waiting", ()):
+    for candidate in answer["waiting"]:
         stake = format_amount(int(candidate["stake"]))
-        status = "absent" if candidate.get("absent") else "waiting"
+        status = "absent" if candidate["absent"] else "waiting"
         rows.append((candidate["account"], stake, status, show_last_seen(candidate), show_due_blocks(candidate)))
     print_table("", ("validator", ">stake", "status", "last seen", ">due blocks"), rows)
 
 
 def show_last_seen(listed: dict[str, Any]) -> str:
     """Format the ``lastSeen`` of a listed worker or validator."""
-    moment = listed.get("lastSeen")
+    moment = listed["lastSeen"]
     return UNKNOWN if moment is None else show_moment(int(moment["block"], 16), moment["time"])
 
 
 def show_due_blocks(member: dict[str, Any]) -> str:
     """Format the share of its due blocks that a validator has authored, rounded down."""
-    blocks = member.get("dueBlocks")
+    blocks = member["dueBlocks"]
     if blocks is None:
         return UNKNOWN
     if not blocks["due"]:

@@ -304,7 +304,7 @@ def stats(url: str, as_json: bool) -> None:
     """Show network statistics."""
     statistics = call_or_print_json(url, as_json, "explorer_statistics")
     if statistics is not None:
-        sync = {name: value for name, value in statistics.get("sync", {}).items() if value is not None}
+        sync = {name: value for name, value in statistics["sync"].items() if value is not None}
         print_table(statistics["chain"], ("", ">"), flat({**statistics, "sync": sync}))
         if statistics["indexed"] is not None:
             warn_if_partial(int(statistics["indexed"]["from"], 16), "the extrinsics, events, payments and slashes")

@@ -94,7 +94,7 @@ class TxOptions:
         say("It is pending, and may still fail or be dropped.")
 
     def _require_funds(self, client: Client, spent: int) -> None:
-        """Check the balance, because not every node does dry runs."""
+        """Check the balance, because a busy node skips the dry run."""
         free = (client.read(balances.ACCOUNTS, self.account) or balances.EMPTY).free
         if spent and spent + self.tip >= free:
             failure = Failure(

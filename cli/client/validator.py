@@ -214,7 +214,7 @@ def describe(client: Client, account: bytes) -> dict[str, Any]:
 
 
 def _fetch_presence(client: Client, account: bytes) -> dict[str, Any]:
-    """Return a validator's presence at the best block. Nodes of earlier releases report none."""
+    """Return a validator's presence at the best block."""
     validator = client.call("explorer_account", to_ss58(account))["validator"] or {}
     return {
         "lastSeen": validator.get("lastSeen"),

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -22,14 +21,13 @@ import click
 
 from solvent.cli.chains import PINNED
 from solvent.cli.output import warn
-from solvent.client import Client, ClientError, NodeUnreachable, RpcFailed
+from solvent.client import Client, ClientError, NodeUnreachable
 from solvent.connection.endpoint import to_http_url
 from solvent.connection.failover import FAILURES
 from solvent.errors import ProxyFailed
 from solvent.node.config import has_one_author
 from solvent.node.networks import compute_genesis_hash, read_bootnodes
 from solvent.p2p.addresses import ALL_INTERFACES, Address, address_at
-from solvent.rpc.errors import METHOD_NOT_FOUND
 from solvent.runtime.block import Header
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import parse_genesis
@@ -38,7 +36,6 @@ from solvent.text_files import read_text_file
 UNTRUSTED_FIELDS = ("launched", "checkpoint")
 FIRST_PATIENCE_SECONDS = 10.0
 HEAD_TIMEOUT_SECONDS = 5.0
-STARTING_SECONDS = 2.0
 EXAMPLE = "http://192.0.2.1:9944/#/join/0xGENESIS_HASH"
 
 
@@ -117,11 +114,6 @@ def fetch_genesis(invitation: Invitation, patience: float = FIRST_PATIENCE_SECON
         except NodeUnreachable as error:
             outage = str(error).partition("; ")[0]  # its advice is to start a development chain
             raise NodeUnreachable(f"{outage}; check the URL, and that the node runs and its RPC port is open") from None
-        except RpcFailed as error:
-            if error.code != METHOD_NOT_FOUND:
-                raise
-            advice = "ask its operator for the genesis file and a boot node, and use --chain and --bootnodes"
-            raise JoinFailed(f"the release of the node at {invitation.url} cannot be joined by URL; {advice}") from None
     try:
         genesis = parse_genesis(json.dumps(served))
         actual_hash, host = compute_genesis_hash(genesis), urlsplit(invitation.url).hostname or ""
@@ -150,9 +142,6 @@ def load_invited(invitation: Invitation, folder: Path | None) -> dict[str, Any]:
     """
     if folder is None or not (path := folder / PINNED).exists():
         genesis = fetch_genesis(invitation)
-        if not genesis["bootnodes"]:  # a node of release 0.6.0 names none while it starts
-            time.sleep(STARTING_SECONDS)
-            genesis = fetch_genesis(invitation)
         if invitation.genesis_hash is None:
             digest = compute_genesis_hash(genesis).hex()
             warn(f"the URL has no genesis hash, so 0x{digest} is trusted on first use; compare it with the founder's")

@@ -38,8 +38,8 @@ PAST_STATE_BYTES = 10_000
 YEAR_SECONDS = 365 * 24 * 3600
 WITHOUT_INBOUND = (
     "The node dials them instead, so it syncs and can validate. With another node that cannot be dialled, it exchanges "
-    "tasks' data only through a reachable peer of both that relays, within its --relay-bandwidth. Releases up to "
-    "0.6.1 do not relay. Without such a peer, solvers decline the task."
+    "tasks' data only through a reachable peer of both that relays, within its --relay-bandwidth. Without such a "
+    "peer, solvers decline the task."
 )
 
 

@@ -265,8 +265,8 @@ class Fetch:
         try:
             began = trio.current_time()
             size = await ask_size(self._host, peer, self.root)
-            # A large first window delays the votes of a peer that is not paced, and times out on a very slow link.
-            is_bold = self._host.is_paced(peer) and peer not in self._tried
+            # A large first window times out on a very slow link.
+            is_bold = peer not in self._tried
             window = Window(LARGEST if is_bold else 1, trio.current_time() - began)
             self._tried.add(peer)
             self._is_held = True

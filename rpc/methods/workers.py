@@ -143,7 +143,6 @@ def list_earnings(node: NodeView, account: bytes, limit: int | None, cursor: byt
             "block": hex(height),
             "time": executed.time,
             "task": hex_of(placed.task if placed else about),
-            # Workers of release 0.4.0 would report a loss in any other role as a fine.
             "role": STORAGE if earning.role in FEE_ROLES else earning.role,
             "feeFor": earning.role if earning.role in FEE_ROLES else None,
             "amount": str(earning.amount),

@@ -1,6 +1,6 @@
 """Many blobs in few requests (``rpc/transport/blob_batches.py`` has the protocol).
 
-A batch is only a shortcut. It raises nothing if a node lacks it, refuses it or is away: the caller transfers the
+A batch is only a shortcut. It raises nothing if a node refuses it or is away: the caller transfers the
 remaining blobs one by one, which waits, fails over and reports errors.
 """
 

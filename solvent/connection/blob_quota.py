@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Any, NamedTuple
 
-from solvent.errors import BadAnswer, RpcFailed
-from solvent.outcomes import METHOD_NOT_FOUND
+from solvent.errors import BadAnswer
 from solvent.runtime.crypto import to_ss58
 
 
@@ -31,18 +30,13 @@ class BlobQuota(NamedTuple):
         return "free space on the node's disk" if self.follows_disk else "use a node with a larger --blob-capacity"
 
 
-def read_quota(call: Callable[..., Any], key: bytes, roots: Collection[bytes] = ()) -> BlobQuota | None:
-    """Return the quota of the public ``key`` that signs uploads; None if the node is too old to report it.
+def read_quota(call: Callable[..., Any], key: bytes, roots: Collection[bytes] = ()) -> BlobQuota:
+    """Return the quota of the public ``key`` that signs uploads.
 
     :param call: `Client.call`.
     :param roots: the blobs for `BlobQuota.covered`.
     """
-    try:
-        answer = call("blobs_quota", to_ss58(key), [f"0x{root.hex()}" for root in roots])
-    except RpcFailed as error:
-        if error.code == METHOD_NOT_FOUND:
-            return None
-        raise
+    answer = call("blobs_quota", to_ss58(key), [f"0x{root.hex()}" for root in roots])
     try:
         sizes = {name: int(answer[name]) for name in ("quota", "used", "capacity", "room", "covered")}
         return BlobQuota(**sizes, follows_disk=bool(answer["followsDisk"]))

@@ -66,7 +66,7 @@ def _ask_by_rpc(node: Endpoint) -> Health:
 
 
 def _judge(best: int, finalized: int, problems: list[str]) -> Health:
-    """Classify a node's problems, in the words of any release. A wrong clock alone does not hinder clients."""
+    """Classify a node's problems. A wrong clock alone does not hinder clients."""
     detail = "; ".join(problems)
     signs = ((NO_PEERS, "no peers"), (SYNCING, "syncing"), (SYNCING, "catching up"), (STALLED, "block"))
     cause = next((cause for cause, words in signs if words in detail), "")

@@ -16,7 +16,6 @@ from solvent.connection.transport import Transport
 from solvent.errors import (
     BadAnswer,
     ClientError,
-    RpcFailed,
     SubmissionRefused,
 )
 from solvent.extrinsics.arguments import build_call, require_seed
@@ -43,7 +42,6 @@ _BANNED = 1012
 ALREADY_IMPORTED = 1013
 _NONCE_PENDING = 1014
 POOL_FULL = 1016
-_INVALID_PARAMS = -32602
 
 _NONCE_ATTEMPTS = 256
 """How often a call is signed while other programs of its account take the nonce first."""
@@ -213,15 +211,8 @@ class Outbox:
         self._transport.retry(attempt)
 
     def _post(self, submitted: Submitted, with_key: bool) -> None:
-        raw = hex_of_bytes(submitted.raw)
-        if with_key:
-            try:
-                self._transport.call_once("author_submitExtrinsic", raw, hex_of_bytes(self.salt.sender_key))
-                return
-            except RpcFailed as error:
-                if error.code != _INVALID_PARAMS:  # releases up to 0.5.0 take no sender key
-                    raise
-        self._transport.call_once("author_submitExtrinsic", raw)
+        sender_key = [hex_of_bytes(self.salt.sender_key)] if with_key else []
+        self._transport.call_once("author_submitExtrinsic", hex_of_bytes(submitted.raw), *sender_key)
 
 
 def race_for_nonce(signer: Signer, sign_and_send: Callable[[], _T], is_urgent: bool = False) -> _T:

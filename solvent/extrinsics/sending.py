@@ -1,7 +1,7 @@
 """Send a call after a dry run on the node, so that a mistake costs no fee. All commands and workers send this way.
 
-A call can still fail and pay its fee if another call overtakes it, or if the node skips the dry run. Nodes of release
-0.1.0 always skip it, and later ones rate-limit dry runs for untrusted clients.
+A call can still fail and pay its fee if another call overtakes it, or if the node skips the dry run. Nodes
+rate-limit dry runs for untrusted clients.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reading a node's justifications and headers, with RPC methods that every release serves. No signature is verified.
+"""Reading a node's justifications and headers. No signature is verified.
 
 Every node keeps each set change with its justification. One that prunes, or began with a warp sync, may lack any other
 old header, justification or state.

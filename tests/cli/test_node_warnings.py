@@ -13,24 +13,23 @@ from solvent.cli.root import solvent
 from solvent.connection.endpoint import Endpoint
 
 HEALTHY = {"peers": 3, "isSyncing": False, "shouldHavePeers": True}
-AT_HEAD = {"currentBlock": 32, "highestBlock": 32}
-DAY_OLD = ["the best block is 86400 seconds old"]
+AT_HEAD = {"currentBlock": 32, "highestBlock": 32, "staleSeconds": None}
 
 
 @pytest.mark.parametrize(
-    ("health", "sync", "problems", "warning"),
+    ("health", "sync", "warning"),
     [
-        pytest.param({}, {"staleSeconds": None}, [], "", id="current"),
-        pytest.param({"peers": 0}, {}, ["the node has no peers"], "", id="only validator"),
-        pytest.param({"shouldHavePeers": False}, {}, DAY_OLD, "", id="development"),
-        pytest.param({}, {"staleSeconds": 600}, [], "10 minutes old.", id="halted"),
-        pytest.param({"isSyncing": True}, {"highestBlock": 5000}, [], "block 32 of 5,000", id="syncing"),
-        pytest.param({"peers": 0}, {}, DAY_OLD, "24 hours old, and has no peers", id="earlier release"),
-        pytest.param({"peers": 0}, {"currentBlock": 0}, [], "no blocks yet", id="empty"),
+        pytest.param({}, {}, "", id="current"),
+        pytest.param({"peers": 0}, {}, "", id="only validator"),
+        pytest.param({"shouldHavePeers": False}, {"staleSeconds": 86_400}, "", id="development"),
+        pytest.param({}, {"staleSeconds": 600}, "10 minutes old.", id="halted"),
+        pytest.param({"isSyncing": True}, {"highestBlock": 5000}, "block 32 of 5,000", id="syncing"),
+        pytest.param({"peers": 0}, {"staleSeconds": 86_400}, "24 hours old, and has no peers", id="alone"),
+        pytest.param({"peers": 0}, {"currentBlock": 0}, "no blocks yet", id="empty"),
     ],
 )
 def test_a_command_warns_once_if_its_node_is_behind(
-    monkeypatch: pytest.MonkeyPatch, health: dict[str, Any], sync: dict[str, Any], problems: list[str], warning: str
+    monkeypatch: pytest.MonkeyPatch, health: dict[str, Any], sync: dict[str, Any], warning: str
 ) -> None:
     results = {
         "system_health": HEALTHY | health,
@@ -40,8 +39,6 @@ def test_a_command_warns_once_if_its_node_is_behind(
     }
 
     def answer(request: httpx.Request) -> httpx.Response:
-        if request.url.path == "/health":
-            return httpx.Response(503 if problems else 200, json={"best": 32, "finalized": 32, "problems": problems})
         call = json.loads(request.content)
         return httpx.Response(200, json={"id": call["id"], "result": results[call["method"]]})
 

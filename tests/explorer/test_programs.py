@@ -22,7 +22,7 @@ def test_a_reader_pages_through_the_longest_program(window: Browser, tmp_path: P
         window.base = node.url
         window.open(f"task/{chain.task}")
         window.wait_for("65\u202f536", "full graph")
-        assert "releases before 0.4.0" not in window.text
+        assert "without runtime version 4" not in window.text
         window.open(f"program/{chain.root}")
         window.wait_for("1 to 200 of 65\u202f536", "matmul")
         assert len(window.all(NODE_ROWS)) == 200

@@ -142,9 +142,9 @@ def test_nodes_on_sockets_compare_their_schedules_and_keep_a_peer_that_refuses(t
 
     async def run() -> None:
         async with trio.open_nursery() as nursery:
-            first = build_node("first", starting_on(2))
+            first = build_node("first", starting_on(2, local_genesis()))
             await nursery.start(first.run)
-            second = build_node("second", starting_on(4), tuple(first.addresses()))
+            second = build_node("second", starting_on(4, local_genesis()), tuple(first.addresses()))
             second.host.serve(f"/{UPGRADES}", refuse)
             await nursery.start(second.run)
             with trio.fail_after(60):

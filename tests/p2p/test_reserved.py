@@ -79,7 +79,7 @@ async def test_a_sentry_does_not_pass_on_its_validators_address(is_listed: bool)
         port = reserve_port()
         sentry = await start(SENTRY, Contacts(reserved=(address_of(VALIDATOR, port),) if is_listed else ()))
         validator = await start(VALIDATOR, Contacts(reserved=sentry.addresses(), reserved_only=not is_listed), port)
-        await until(lambda: sentry.is_paced(validator.id))  # it has been identified
+        await until(lambda: bool(sentry.peers()))
         stranger = await start(STRANGER, Contacts(sentry.addresses()))
         await until(lambda: sentry.book.get(stranger.id) is not None)
         assert sentry.book.sample(16) == list(stranger.addresses())
@@ -97,7 +97,7 @@ async def test_a_reserved_node_is_dialled_until_it_answers_and_after_it_hangs_up
         validator = await start(VALIDATOR, Contacts(target_peers=0, reserved=(own, address)))
         await until(lambda: bool(caplog.messages))
         sentry = await start(SENTRY, Contacts(target_peers=0), port)
-        await until(lambda: validator.is_paced(sentry.id))
+        await until(lambda: bool(sentry.peers()) and "connected now" in caplog.text)
         assert caplog.messages[0].startswith(f"the reserved node {address} cannot be reached")
         assert caplog.messages[-1] == f"the reserved node {address} is connected now"
 

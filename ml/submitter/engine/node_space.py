@@ -54,7 +54,7 @@ def measure_run(quote: Quote) -> RoundSizes:
 def require_node_space(client: Client, secret_key: bytes, quote: Quote, request: Request) -> None:
     """Raise `TaskTooLarge` if the node could not store a round of a run. A node that reports no quota passes."""
     quota = read_quota(client.call, public_key(secret_key))
-    if quota is None or not quote.rounds:
+    if not quote.rounds:
         return
     network = client.read(system.PARAMETERS)
     first_offer = quote.rounds[0][0].offer
@@ -101,8 +101,6 @@ def require_node_space(client: Client, secret_key: bytes, quote: Quote, request:
 def has_space_for_round(client: Client, secret_key: bytes, sizes: RoundSizes, unsettled: Sequence[bytes]) -> bool:
     """Return whether another round fits beside a run's ``unsettled`` tasks. If not, it should wait for their end."""
     quota = read_quota(client.call, public_key(secret_key))
-    if quota is None:
-        return True
     uploads = sizes.inputs + sizes.trained
     if uploads > quota.available or uploads + sizes.result > quota.room:
         return False

@@ -30,7 +30,7 @@ class CannotUpload(TaskRefused):
 
 
 def read_own_quota(session: Session, roots: Collection[bytes] = ()) -> BlobQuota | None:
-    """Return this worker's quota; None if its node reports none, or the chain is in this process."""
+    """Return this worker's quota; None if the chain is in this process."""
     if not isinstance(session.chain, Client):
         return None
     return read_quota(session.chain.call, public_key(session.secret_key), roots)

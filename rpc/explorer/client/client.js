@@ -17,7 +17,6 @@ const BANNED = 1012;
 const ALREADY_IMPORTED = 1013;
 const NONCE_PENDING = 1014;
 const POOL_FULL = 1016;
-const INVALID_PARAMS = -32602;
 const NO_SIGNATURE = new Uint8Array(64);
 /** How often a call is signed while other programs of its account take the nonce first; a duty less often. */
 const NONCE_ATTEMPTS = 256;
@@ -131,14 +130,8 @@ export class Client extends Connection {
   }
 
   async #post(signed, onLost) {
-    if (this.#keyed.has(signed)) {
-      try {
-        return await this.callOnce("author_submitExtrinsic", [signed.raw, this.#senderKey], onLost);
-      } catch (error) {
-        if (error.code !== INVALID_PARAMS) throw error; // releases up to 0.5.0 take no sender key
-      }
-    }
-    return this.callOnce("author_submitExtrinsic", [signed.raw], onLost);
+    const senderKey = this.#keyed.has(signed) ? [this.#senderKey] : [];
+    return this.callOnce("author_submitExtrinsic", [signed.raw, ...senderKey], onLost);
   }
 
   /**

@@ -7,7 +7,7 @@ import { EXCLUSION, isEvaluation } from "../lib/labels.js";
 import { NODE_URL } from "../lib/rpc.js";
 
 const BEFORE_AUDIT = ["profiling", "pooled", "assigned", "training", "proved"];
-/** The runtime version of release 0.4.0. A task that needs it takes no earlier solver, whatever it requires. */
+/** A task that needs this runtime version takes only solvers that can be slashed, whatever it requires. */
 const SLASHABLE_SINCE = 4;
 
 /** A part of all verifier stake, rounded down: 99.96 % is not all. */
@@ -32,7 +32,7 @@ function poolNotes({ pool: drawn, shortage, requirements, rules }) {
       ? `Drawn verifiers that were replaced: ${drawn.replaced}. Each gave colluding verifiers another chance.`
       : null,
     requirements?.slashable === false && rules < SLASHABLE_SINCE
-      ? "The task takes solvers of releases before 0.4.0, which may keep their stake if they withhold a checkpoint."
+      ? "The task takes solvers without runtime version 4, which may keep their stake if they withhold a checkpoint."
       : null,
   ];
 }

@@ -19,16 +19,6 @@ from tests.runtime.market.presence_market import PRICE, PresenceMarket
 from tests.runtime.pallets.staking.lottery_network import name
 from tests.support.chain import account
 
-NEW_FIELDS = ("presence", "lastSeen", "absent", "dueBlocks")
-
-
-class OlderNode(StateNode):
-    def call(self, method: str, *params: Any) -> Any:
-        def strip(fields: dict[str, Any]) -> dict[str, Any]:
-            return {field: value for field, value in fields.items() if field not in NEW_FIELDS}
-
-        return json.loads(json.dumps(super().call(method, *params)), object_hook=strip)
-
 
 def run(node: StateNode, family: Any, *arguments: str) -> str:
     with pytest.MonkeyPatch.context() as patch:
@@ -49,7 +39,6 @@ def test_all_pages_of_workers_are_listed_with_their_presence(monkeypatch: pytest
     assert sorted(worker["presence"] for worker in listed) == ["active", "active", "lapsed"]
     table = run(StateNode(market), query, "workers")
     assert all(f"{worker['account']} {int(worker['price']):,} " in table for worker in listed)
-    assert "paused unknown" in run(OlderNode(market), query, "workers")
 
 
 def test_a_worker_that_has_just_registered_is_said_to_be_recorded_soon() -> None:
@@ -97,6 +86,3 @@ def test_an_absent_validator_is_shown_in_the_list_and_in_its_status(monkeypatch:
     status = run(StateNode(network), validator, "status", name(ABSENTEE))
     assert "Absent elections skip it" in status
     assert f"% of {network.presence(ABSENTEE).due} (due blocks)" in status
-
-    assert "waiting unknown unknown" in run(OlderNode(network), query, "validators")
-    assert "Last seen" not in run(OlderNode(network), validator, "status", name(ABSENTEE))

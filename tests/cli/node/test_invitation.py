@@ -21,7 +21,7 @@ from solvent.cli.node.testnet import arguments_of, read_network
 from solvent.cli.node.workers import worker_arguments
 from solvent.cli.root import solvent
 from solvent.cli.suri import read_secret
-from solvent.errors import NodeUnreachable, RpcFailed
+from solvent.errors import NodeUnreachable
 from solvent.node.config import DEVELOPMENT_BALANCE, FAUCET_AMOUNT, NodeConfig, development_genesis
 from solvent.node.networks import (
     NetworkConfig,
@@ -120,7 +120,6 @@ def test_what_warp_sync_would_trust_is_not_taken_from_the_node(founder: StubNode
         ({**local_genesis(), "parameters": {"fees": {"base": 1}}}, "not the one in the join URL"),
         ({**local_genesis(), "bootnodes": ["nowhere"]}, r"bootnodes\[0\]"),
         ([], "invalid genesis"),
-        (RpcFailed(-32601, "Method not found"), "--chain and --bootnodes"),
     ],
 )
 def test_another_or_no_genesis_is_refused(founder: StubNode, tmp_path: Path, answer: Any, words: str) -> None:
@@ -265,10 +264,3 @@ def test_a_network_is_not_written_with_ports_that_its_nodes_cannot_use(tmp_path:
     done = CliRunner().invoke(solvent, ["testnet", "1", "--out", str(tmp_path), option])
     assert "is not from 1 to 65534" in done.stderr
     assert not list(tmp_path.iterdir())
-
-
-def test_a_founder_that_is_still_starting_is_asked_again(founder: StubNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    answers = [{**founder.answer, "bootnodes": []}, founder.answer]
-    monkeypatch.setattr(founder, "call", lambda _: answers.pop(0))
-    monkeypatch.setattr(invitation, "STARTING_SECONDS", 0.0)
-    assert len(load_invited(INVITED, None)["bootnodes"]) == 2

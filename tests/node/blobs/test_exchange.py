@@ -44,7 +44,7 @@ IDLE_SECONDS = 10.0
 def in_order(monkeypatch: pytest.MonkeyPatch) -> None:
     """Fetch one run at a time, so that a test knows which units came before a fault. See test_window.py for several."""
     monkeypatch.setattr("solvent.node.blobs.fetch.STREAMS_PER_PEER", 1)
-    monkeypatch.setattr(SocketHost, "is_paced", lambda self, peer: False)
+    monkeypatch.setattr("solvent.node.blobs.fetch.LARGEST", 1)
 
 
 async def until_stored(site: Site, root: bytes) -> None:

@@ -49,11 +49,6 @@ def test_the_largest_window_fits_into_what_a_connection_may_hold_unread() -> Non
     assert Limits().buffered_bytes > LARGEST * MAX_UNIT_MESSAGE_BYTES
 
 
-async def join(asker: Site, peer: Site) -> None:
-    await connect(asker.host, peer.host)
-    await until(lambda: asker.host.is_paced(peer.host.id))
-
-
 @pytest.mark.extended
 @pytest.mark.thorough
 @pytest.mark.trio
@@ -64,7 +59,7 @@ async def test_a_peer_that_never_proves_the_size_holds_one_window_of_memory_and_
         asker, bad, honest = await start(1), await start(2), await start(3)
         data = content(LARGEST + 20)
         Liar(bad.host, data, lambda index, unit: None if index == LARGEST + 19 else unit)
-        await join(asker, bad)
+        await connect(asker.host, bad.host)
         assert isinstance(asker.host, SocketHost)
         assert asker.host._engine is not None
         (connection,) = asker.host._engine.host.get_network().get_connections()
@@ -74,7 +69,7 @@ async def test_a_peer_that_never_proves_the_size_holds_one_window_of_memory_and_
             assert asker.store.used() == 0
             assert sum(map(len, buffers.values())) <= LARGEST * MAX_UNIT_MESSAGE_BYTES
             put(honest.store, data)
-            await join(asker, honest)
+            await connect(asker.host, honest.host)
         assert got == [data]
         await until(lambda: sum(map(len, buffers.values())) == 0)
 
@@ -93,13 +88,13 @@ async def test_a_fault_in_the_first_window_is_made_up_for_by_another_peer(
         data = content(40)
         spoilt = BlobUnit((), b"!") if fault == "false" else None
         liar = Liar(bad.host, data, lambda index, unit: spoilt if index == 20 else unit)
-        await join(asker, bad)
+        await connect(asker.host, bad.host)
         async with reading(asker, tensor_root(data)) as got:
             await until(
                 lambda: (20 in liar.asked and asker.store.used() > 0 and fault == "silent") or is_blamed(asker, bad)
             )
             put(honest.store, data)
-            await join(asker, honest)
+            await connect(asker.host, honest.host)
         assert got == [data]
         assert is_blamed(asker, bad) == (fault == "false")
 
@@ -114,7 +109,7 @@ async def test_a_busy_peer_still_serves_one_run_at_a_time(tmp_path: Path, monkey
     monkeypatch.setattr(server, "STREAMS", 0)
     async with sites("socket", tmp_path) as start:
         asker, busy = await start(1), await start(2)
-        await join(asker, busy)
+        await connect(asker.host, busy.host)
         assert await asker.get(put(busy.store, content(40))) == content(40)
 
 
@@ -124,7 +119,7 @@ async def test_a_busy_peer_still_serves_one_run_at_a_time(tmp_path: Path, monkey
 async def test_many_fetches_from_one_peer_share_its_streams_and_none_is_refused(tmp_path: Path) -> None:
     async with sites("socket", tmp_path) as start:
         asker, holder = await start(1), await start(2)
-        await join(asker, holder)
+        await connect(asker.host, holder.host)
         roots, blobs, most = [put(holder.store, content(18, salt)) for salt in range(8)], holder.exchange._server, 0
 
         async def count(peer: PeerId, question: bytes) -> AsyncGenerator[bytes, None]:

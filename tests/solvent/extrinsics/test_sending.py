@@ -11,7 +11,6 @@ import pytest
 from solvent.client import Client
 from solvent.errors import RpcFailed, SubmissionRefused
 from solvent.extrinsics.sending import describe_refusal, send, send_all, send_and_wait
-from solvent.outcomes import dry_run_error
 from solvent.rpc.errors import RpcError
 from solvent.rpc.transport import rate_limit
 from solvent.rpc.transport.rate_limit import DryRunLimiter, TimeBudget, Validations
@@ -55,15 +54,6 @@ def test_no_dry_run_is_made_for_a_sender_that_cannot_pay(client: Client) -> None
     with pytest.raises(SubmissionRefused) as caught:
         client.call("author_tryExtrinsic", "0x" + signed.raw.hex())
     assert caught.value.reason == "unaffordable"
-
-
-def test_a_released_node_gets_a_dry_run_request_that_it_supports() -> None:
-    def call(method: str, raw: str) -> object:
-        if method != "system_dryRun":
-            raise RpcFailed(-32601, "Method not found")
-        return {"error": {"pallet": "tasks", "code": "UnknownTask", "message": ""}}
-
-    assert dry_run_error(call, b"") is not None
 
 
 @pytest.mark.extended

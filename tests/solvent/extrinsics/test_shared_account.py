@@ -132,14 +132,6 @@ def test_a_call_that_is_repeated_after_its_wait_lost_the_node_pays_once(
     assert funds(direct) == before + PAYMENT.amount
 
 
-def test_a_node_that_takes_no_sender_key_gets_the_call_without(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    def refuse() -> None:
-        raise RpcFailed(-32602, "Invalid params: author_submitExtrinsic takes at most 1 parameters")
-
-    interrupt(monkeypatch, client, SUBMIT, refuse)
-    assert client.submit_and_wait(ALICE, "system", REMARK).ok
-
-
 def test_a_fee_is_estimated_although_another_program_uses_the_nonce(
     client: Client, direct: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

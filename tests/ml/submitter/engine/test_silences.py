@@ -97,14 +97,14 @@ def test_a_worker_that_is_silent_before_it_accepts_is_shown(role: str) -> None:
     assert "it has until its deadline" in stage
 
 
-def test_a_node_without_the_method_is_followed_as_before() -> None:
-    class OlderNode(StateNode):
+def test_a_node_that_refuses_to_list_silences_is_still_followed() -> None:
+    class BusyNode(StateNode):
         def call(self, method: str, *params: Any) -> Any:
-            raise RpcFailed(-32601, "unknown method")
+            raise RpcFailed(-32999, "rate limit exceeded")
 
     market = PresenceMarket(solvers=2)
     silence_worker(market)
-    assert poll(Watcher(cast(Client, OlderNode(market))), market).stage == "training"
+    assert poll(Watcher(cast(Client, BusyNode(market))), market).stage == "training"
 
 
 @pytest.mark.parametrize(
