@@ -59,7 +59,7 @@ def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **o
         return
     print_table("", ["operator", ">nodes"], [[name, f"{count:,}"] for name, count in outline.operators.items()])
     time_source = "from steps timed here" if outline.timed else "estimated from its operations"
-    networks = describe_networks(outline.rules, outline.newest)
+    workers = describe_workers(outline.rules, outline.newest)
     rows = [
         ["nodes", f"{outline.nodes:,}"],
         ["program", f"{outline.program_bytes:,} bytes, and {outline.init_bytes:,} for initialization"],
@@ -71,7 +71,7 @@ def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **o
         rows += [
             ["gas of a step", f"{outline.gas_of_step:,}"],
             ["gas of the task", f"{outline.gas:,} for {outline.steps:,} steps of {outline.batch_size:,} samples"],
-            ["runs on", f"{networks}, if blocks are large enough" if too_large else networks],
+            ["runs on", f"{workers}, if blocks are large enough" if too_large else workers],
         ]
     print_table("", ["", ""], rows)
     if outline.data_note:
@@ -86,8 +86,8 @@ def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **o
         say(f"Run it locally: solvent task run {out}")
 
 
-def describe_networks(rules: int, newest: str) -> str:
-    """Describe the networks that accept a task whose ``newest`` feature needs runtime version ``rules``."""
+def describe_workers(rules: int, newest: str) -> str:
+    """Describe the workers that accept a task whose ``newest`` feature needs runtime version ``rules``."""
     if rules == system.FIRST_RULES:
-        return "every network"
-    return f"networks and workers with runtime version {rules} or later, because of {newest}"
+        return "every worker"
+    return f"workers with runtime version {rules} or later, because of {newest}"

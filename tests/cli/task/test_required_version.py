@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from solvent.cli.task.compile import describe_networks
+from solvent.cli.task.compile import describe_workers
 from solvent.cli.task.main import command
 from solvent.ml.submitter.tasks.snapshots import Watcher, take_snapshot
 from solvent.ml.submitter.tasks.task_files import capture
@@ -43,7 +43,7 @@ def test_a_submitter_is_shown_which_workers_can_do_a_task_before_it_pays_and_whi
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / "model.py").write_text(LOCAL_TASK)
     bundle = capture(tmp_path / "model.py", tmp_path / "out")
-    assert describe_networks(outline(bundle).rules, "any") == "every network"
+    assert describe_workers(outline(bundle).rules, "any") == "every worker"
 
     def come_with(version: int) -> None:
         CACHE.clear()  # of programs whose operators were there before
@@ -56,9 +56,7 @@ def test_a_submitter_is_shown_which_workers_can_do_a_task_before_it_pays_and_whi
                 assert client.submit_and_wait(secret_key_of("//Bob"), "workers", call).ok
         come_with(NOW)
         found = outline(bundle)
-        assert describe_networks(found.rules, found.newest).startswith(
-            f"networks and workers with runtime version {NOW}"
-        )
+        assert describe_workers(found.rules, found.newest).startswith(f"workers with runtime version {NOW}")
         priced = json.loads(invoke("estimate", str(bundle.folder), "--json", *url))
         assert (priced["rules"], priced["able_solvers"], priced["able_verifiers"]) == (NOW, 1, 0)
         assert "they ask 1,000,000 nano-SOLV" in priced["obstacle"]

@@ -27,7 +27,7 @@ from solvent.node.blobs.exchange import MAX_FETCHES
 from solvent.node.blobs.fetch import HEDGE_SECONDS
 from solvent.node.blobs.server import BURST_BYTES, BYTES_PER_SECOND, STREAMS_PER_PEER, BandwidthLimits
 from solvent.node.blobs.units import UNIT_BYTES
-from solvent.node.blobs.window import LARGEST
+from solvent.node.blobs.window import LARGEST, Window
 from solvent.p2p.host import SocketHost
 from solvent.p2p.interface import PeerId, RequestRefused
 from solvent.runtime.commitments import tensor_root
@@ -44,7 +44,7 @@ IDLE_SECONDS = 10.0
 def in_order(monkeypatch: pytest.MonkeyPatch) -> None:
     """Fetch one run at a time, so that a test knows which units came before a fault. See test_window.py for several."""
     monkeypatch.setattr("solvent.node.blobs.fetch.STREAMS_PER_PEER", 1)
-    monkeypatch.setattr("solvent.node.blobs.fetch.LARGEST", 1)
+    monkeypatch.setattr("solvent.node.blobs.fetch.Window", lambda _, seconds: Window(1, seconds))
 
 
 async def until_stored(site: Site, root: bytes) -> None:
