@@ -40,6 +40,7 @@ from solvent.ml.certificates.verifying import verify_by_replay
 from solvent.ml.generation.confirming import Texts, generate_texts
 from solvent.ml.generation.prompts import Prompt, build_prompt, validate_positions
 from solvent.ml.submitter.account import Submitter
+from solvent.ml.submitter.accounting.task_names import TASK_ID
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.evaluate_call.results import order_rows
 from solvent.ml.submitter.evaluate_call.runs import Payment
@@ -83,11 +84,12 @@ class SolventLM(HFLM):  # type: ignore[misc]
     :param account: as in `solvent.train`.
     :param request: the terms of each task, as in `solvent.evaluate`.
     :param local: as in `solvent.evaluate`.
+    :param name: the name of the runs on this machine. A new one pays although another release may have paid already.
     :param options: those of ``HFLM``, such as ``tokenizer``, ``peft`` and ``max_length``. ``batch_size`` is that
         of the drafts, 8 by default and for ``auto``; it changes no result.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - what to evaluate, and how to pay for it
         self,
         pretrained: Any,
         *,
@@ -97,6 +99,7 @@ class SolventLM(HFLM):  # type: ignore[misc]
         account: Submitter | str | None = None,
         request: Request = DEFAULT_REQUEST,
         local: bool | str = False,
+        name: str | None = None,
         **options: Any,
     ) -> None:
         if budget is None and local is False:
@@ -106,6 +109,9 @@ class SolventLM(HFLM):  # type: ignore[misc]
         self._folder = open_folder(certify, DATASET, include_data=include_data, is_local=local is not False)
         self._account = account
         self._request = request
+        if name and TASK_ID.fullmatch(name):
+            raise InvalidRequest(f"`name` is the id {name}, but SolventLM has several tasks: give a new name")
+        self._name = name
         self._costs: dict[bytes, int] = {}
         self._reserved: dict[bytes, int] = {}
         self._answer: Callable[[Sequence[EvaluationConfig]], list[Columns]] = self._evaluate
@@ -273,7 +279,7 @@ class SolventLM(HFLM):  # type: ignore[misc]
 
         with _connected(self._account) as (secret_key, client):
             payment = Payment(secret_key, client, remaining, confirm=reserve)
-            evaluations = run_evaluations(payment, configs, self._request, self._folder)
+            evaluations = run_evaluations(payment, configs, self._request, self._folder, self._name)
         self._reserved.pop(requests, None)
         self._costs |= {evaluation.task: evaluation.cost for evaluation in evaluations}
         return [evaluation.rows for evaluation in evaluations]

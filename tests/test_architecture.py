@@ -155,6 +155,7 @@ ROOMS: dict[str, tuple[str, ...]] = {
     ),
     "ml/submitter": (
         "errors.py",
+        "compiler_version.py",
         "migrations.py",
         "plan.py",
         "retry.py",

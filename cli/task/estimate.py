@@ -14,7 +14,7 @@ from solvent.cli.task.options import SECTIONS, VERBOSE, take_request, task_optio
 from solvent.cli.task.report import offer_document, show_estimate, show_maximum
 from solvent.client import Client
 from solvent.ml.submitter.accounting.budget import estimate_fees
-from solvent.ml.submitter.inputs.shuffled_loaders import match_base, plan_recompile
+from solvent.ml.submitter.engine.compilation import require_known_first_step
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.tasks.private_tasks import explain_allowlist_shortage, resolve_allowlist
 
@@ -31,11 +31,10 @@ def estimate(file: Path | str, url: str, as_json: bool, verbose: bool, **options
     steps = options["steps"]
     batch_size = options["batch_size"]
     with (
-        opened(file, reach=request.hosting.reach, steps=steps, batch_size=batch_size) as compiled,
+        opened(file, reach=request.hosting.reach, steps=steps, batch_size=batch_size) as bundle,
         Client(url) as client,
     ):
-        recompile = plan_recompile(file, steps, batch_size)
-        bundle = match_base(client, request.start, compiled, recompile, compiled.folder)
+        require_known_first_step(client, bundle, request.start)
         offer = make_offer(client, bundle, request)
         allowlist = resolve_allowlist(client, request.readers)
         fees = estimate_fees(client, request, offer.bundle, offer.bundle.record.init, options=offer.options)

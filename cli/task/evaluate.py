@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 import sys
 from contextlib import nullcontext, redirect_stdout
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -58,6 +57,7 @@ TERMS = (
 @option("--certify", metavar="DIR", type=UserPath(), help="Add the score to this certified folder, or write a new one.")
 @option("--include-data", is_flag=True, help="Publish the scored rows in DIR, and in a new DIR the training's inputs.")
 @option("--dataset", help="What the model card calls the data.")
+@option("--name", "called", help="Local name of the run, or the id of the task to take if the command asks for one.")
 @option("--batch-size", type=COUNT, help="Rows per step; it changes no result. Default: EVALUATION_BATCH, or up to 32.")
 @option(
     "--assurance",
@@ -83,7 +83,6 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
     from solvent.ml.capture.evaluation.task_files import read_evaluation_file
     from solvent.ml.submitter.evaluate_call.runs import Payment
     from solvent.ml.submitter.evaluate_call.stages import (
-        describe_as_paid,
         open_folder,
         run_evaluations,
         with_requested_weights,
@@ -101,10 +100,11 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
     with Client(url) as client, redirect_stdout(sys.stderr) if as_json else nullcontext():
         built = read_evaluation_file(file)
         model = with_requested_weights(client, built.model, request)
-        describe = partial(built.describe, model, options["data"], batch_size=options["batch_size"])
+        config = built.describe(model, options["data"], batch_size=options["batch_size"])
         payment = Payment(secret_key, client, options["budget"], confirm_price)
-        config = describe_as_paid(payment, describe, request, lambda doubt: print_line(f"Warning: {doubt}."))
-        (evaluation,) = run_evaluations(payment, [config], request, folder)
+        if config.doubt:
+            print_line(f"Warning: {config.doubt}.")
+        (evaluation,) = run_evaluations(payment, [config], request, folder, options["called"])
     if as_json:
         print_json(
             {

@@ -21,11 +21,9 @@ from solvent.cli.paths import UserPath
 from solvent.cli.task import options as shared
 from solvent.cli.task.local import capture_options, describe_seconds, device_options, opened
 from solvent.cli.task.options import JSON, OUTPUT_FILE, SECTIONS, ExistingPath
-from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.inputs.local_start import choose_local_start
-from solvent.ml.submitter.inputs.shuffled_loaders import match_base, plan_recompile
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.pricing.task_terms import cheapest_interval
 
@@ -83,10 +81,6 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
         opened(program, steps=steps, batch_size=batch_size, archive=options) as bundle,
         redirect_stdout(sys.stderr) if as_json else nullcontext(),
     ):
-        if isinstance(start.continues, bytes):
-            with Client(url) as client:
-                recompile = plan_recompile(program, steps, batch_size)
-                bundle = match_base(client, start, bundle, recompile, bundle.folder)
         bundle, course = choose_local_start(url, bundle, start)
         start_time = time.perf_counter()
         train = _train if folder is None else _train_as_task

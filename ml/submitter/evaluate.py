@@ -40,6 +40,7 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     request: Request = DEFAULT_REQUEST,
     output: str | int | None = None,
     local: bool | str = False,
+    name: str | None = None,
 ) -> Evaluation:
     """Score ``model`` on every row of ``data`` once, and return the metrics and each row's results.
 
@@ -69,6 +70,8 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     :param local: True evaluates in this process, on all its cores. A device name such as ``"cuda:1"`` evaluates on that
         GPU. The results are the network's, bit for bit. ``budget``, ``account`` and the terms in ``request`` that
         concern workers and prices are ignored. A ``request`` with a ``start`` is refused.
+    :param name: the run's name on this machine. If another release may have paid for this evaluation, the call asks for
+        one: that task's id returns its score, and a new name evaluates again.
     :raises BudgetExceeded: if the price exceeds ``budget``, or you decline it.
     :raises NoResult: if the task ends without results, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for unreadable data, an ambiguous output or target, or a model that is unsupported or whose
@@ -119,4 +122,4 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     with exposing_scales(model), _connected(account) as (secret_key, client):
         payment = Payment(secret_key, client, limit, confirm)
         config = describe_requested(payment, model, describe, request, has_trainer)
-        return run_evaluations(payment, [config], request, folder)[0]
+        return run_evaluations(payment, [config], request, folder, name)[0]

@@ -91,6 +91,9 @@ def _migrate_journal_to_1(journal: Stored) -> None:
         entry["may_be_paid"] = sent_at is not None
         entry["sent_at"] = None if sent_at == -1 else sent_at
 
+    # Since 0.6.0, an evaluation has this mark, and its compiler is that of 0.7.0. Nothing dates any other run.
+    journal["compiler_version"] = 3 if journal.get("extras", {}).pop("checked_choice", "") else 0
+
 
 JOURNAL = Format((_migrate_journal_to_1,))
 
@@ -116,11 +119,45 @@ def migrate_worker_snapshot(data: bytes) -> bytes:
 # --- Notes. Releases 0.2.0 to 0.7.0 wrote format 0.
 
 
-def _migrate_note_to_1(note: Stored) -> None:
+def _add_only_number(record: Stored) -> None:
     """Change nothing: format 1 only adds the number."""
 
 
-NOTE = Format((_migrate_note_to_1,))
+NOTE = Format((_add_only_number,))
+
+
+# --- Fingerprints. Releases 0.4.0 to 0.7.0 wrote format 0, and 0.2.0 wrote none.
+
+
+def _migrate_fingerprint_to_1(fingerprint: Stored) -> None:
+    is_shuffled = fingerprint.pop("is_released", False)  # a loader was read as in 0.2.0
+    is_after_0_5 = fingerprint.pop("is_after_0_5", False)
+    is_after_0_6 = fingerprint.pop("is_after_0_6", False)
+    if is_shuffled or not is_after_0_5:
+        fingerprint["version"] = 1
+    else:  # 0.6.0 could record a script's batches under the seed of another run
+        fingerprint["version"] = 3 if is_after_0_6 else 2
+    fingerprint["has_derived_seed"] = is_after_0_6
+    fingerprint["may_hash_bytes"] = not is_after_0_6  # 0.4.0 did, and a later release that found the task kept that
+
+
+FINGERPRINT = Format((_migrate_fingerprint_to_1,))
+
+
+# --- The records of a trainer's stops. Releases 0.6.1 and 0.7.0 wrote format 0.
+
+
+def _migrate_stops_to_1(stops: Stored) -> None:
+    records = {index: stops.pop(index) for index in list(stops)}
+    stops["records"] = records
+
+
+STOPS = Format((_migrate_stops_to_1,))
+
+
+# --- The digests of a checkpoint within a task. Releases up to 0.7.0 wrote format 0.
+
+CHECKPOINT_DIGESTS = Format((_add_only_number,))
 
 
 # --- Workloads, the journals of shards that 0.2.0 wrote. They lack the account and the escrows, so they need a node.

@@ -31,6 +31,7 @@ from solvent.extrinsics.arguments import require_seed
 from solvent.keys import ProxySeed, account_of, seed_of
 from solvent.machine.directories import data_path
 from solvent.ml.progress import stage
+from solvent.ml.submitter import compiler_version
 from solvent.ml.submitter.accounting.journal import (
     BEFORE_THE_RUN,
     DEFAULT_PRICED,
@@ -208,6 +209,7 @@ class Run:
                 plan=describe_plan(plan),
                 request=describe_request(request),
                 seed=secrets.randbits(62) if request.seed is None else request.seed,
+                compiler_version=compiler_version.CURRENT,
             )
             folder = _make_run_folder()
             on_error.callback(shutil.rmtree, folder)

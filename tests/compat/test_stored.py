@@ -14,6 +14,7 @@ Those of 0.2.0 keep the states of their last 16 blocks only, to be small. `recor
 from __future__ import annotations
 
 import json
+import re
 import runpy
 from pathlib import Path
 from typing import Any
@@ -24,6 +25,7 @@ from click.testing import CliRunner
 
 from solvent.cli import root
 from solvent.cli.worker.main import command as worker
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.node.keystore import Keystore, read_password
 from solvent.runtime import merkle
 from solvent.runtime.block import genesis_header, header_hash
@@ -33,7 +35,7 @@ from solvent.runtime.pallets import balances, system, tasks
 from tests.compat.surface import DATA
 from tests.support.archives import extract_tar
 from tests.support.node import running_node
-from tests.support.releases import LaterRequest, change_compiler
+from tests.support.releases import LaterRequest, change_compiler, raise_compiler_version
 
 
 def each(*patterns: str) -> pytest.MarkDecorator:
@@ -226,3 +228,26 @@ def test_a_notebook_loads_its_models_and_pays_nothing(
     with running_node(unpack(file.with_name("dev.tar.xz"), tmp_path)) as (_, client):
         monkeypatch.setenv("SOLVENT_URL", client.url)
         assert runpy.run_path(str(upgrade_notebook(file, tmp_path)))["first_biases"] == expected(file)["notebook"]
+
+
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["0.7.0/notebook.py"])
+@each("notebook.py")
+def test_a_notebook_that_a_later_version_reads_otherwise_asks_and_then_loads_its_models(
+    file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(unpack(file.with_name("home.tar.xz"), tmp_path)))
+    monkeypatch.setattr(
+        "solvent.ml.submitter.engine.pay_once.submit_bundle", Mock(side_effect=AssertionError("it pays again"))
+    )
+    raise_compiler_version(monkeypatch)
+    script = upgrade_notebook(file, tmp_path).read_text()
+    misread = tmp_path / "misread.py"
+    with running_node(unpack(file.with_name("dev.tar.xz"), tmp_path)) as (_, client):
+        monkeypatch.setenv("SOLVENT_URL", client.url)
+        misread.write_text(script.replace("batch_size=16", "batch_size=8"))
+        with pytest.raises(InvalidRequest, match="may or may not be") as question:
+            runpy.run_path(str(misread))
+        (answer,) = re.findall(r"name='0x\w+'", str(question.value))
+        misread.write_text(script.replace("batch_size=16", f"batch_size=8, {answer}"))
+        assert runpy.run_path(str(misread))["first_biases"] == expected(file)["notebook"]

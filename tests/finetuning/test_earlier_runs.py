@@ -1,4 +1,4 @@
-"""A trainer's run that release 0.5.0 began continues without paying twice, although its batches differ today."""
+"""A trainer's half-paid run of another compiler version continues, or the call asks. It never pays twice unasked."""
 
 from __future__ import annotations
 
@@ -6,54 +6,68 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import torch
-from torch import Tensor, nn
 
 import solvent
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.accounting.journal import list_runs
-from solvent.ml.submitter.errors import TrainingDiffers
-from tests.finetuning.trainers_in_parts import EVERY_TWO, Net, Reporter, make
+from solvent.ml.submitter.errors import InvalidRequest
+from tests.finetuning.trainers_in_parts import EVERY_TWO, Reporter, assert_same_bits, make
 from tests.support.notebook import Notebook
+from tests.support.releases import raise_compiler_version
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
-SHORT_LAST_BATCH: dict[str, Any] = {"per_device_train_batch_size": 6, "gradient_accumulation_steps": 1, "max_steps": 4}
+each_way = pytest.mark.parametrize("resumes", [True, None], ids=["checkpoint", "repeated"])
+MISREAD = {"adam_beta2": 0.5}
+"""Stands in for what the later version reads otherwise."""
+
+
+@pytest.fixture
+def first_task(notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
+    """The id of the first of three parts, of which two were paid before the version was raised."""
+    with pytest.raises(KeyboardInterrupt):
+        solvent.train(make(tmp_path / "out", Reporter(interrupts=3), **EVERY_TWO), compare=False, **notebook.terms)
+    raise_compiler_version(monkeypatch)
+    first, _ = notebook.tasks
+    return f"0x{first.hex()}"
+
+
+def train(notebook: Notebook, options: dict[str, Any], folder: str = "out", **keywords: Any) -> Any:
+    trainer = make(notebook.folder / folder, Reporter(), **EVERY_TWO | options)
+    solvent.train(trainer, compare=False, **notebook.terms | keywords)
+    return trainer
+
+
+@pytest.mark.thorough
+@each_way
+def test_a_run_that_is_read_alike_continues(resumes: bool | None, notebook: Notebook, first_task: str) -> None:
+    assert train(notebook, {}, resume_from_checkpoint=resumes).state.global_step == 6
+    assert (len(notebook.tasks), len(list_runs())) == (3, 1)
 
 
 @pytest.mark.thorough(except_cases=["checkpoint"])
-@pytest.mark.parametrize("resumes", [True, None], ids=["checkpoint", "repeated"])
-def test_an_interrupted_run_continues_and_is_reported_to_differ(
-    resumes: bool | None, notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@each_way
+def test_a_run_that_is_read_otherwise_continues_once_it_is_confirmed(
+    resumes: bool | None, notebook: Notebook, first_task: str
 ) -> None:
-    def forward(net: Net, x: Tensor, labels: Tensor) -> dict[str, Tensor]:
-        logits = net.layer(x)
-        penalty = (torch.rand_like(logits) < 0.15) * logits.pow(2)
-        return {"loss": nn.functional.cross_entropy(logits, labels) + penalty.mean(), "logits": logits}
+    with pytest.raises(InvalidRequest, match=f"Nothing was paid: name='{first_task}'"):
+        train(notebook, MISREAD, resume_from_checkpoint=resumes)
+    assert len(notebook.tasks) == 2
 
-    monkeypatch.setattr(Net, "forward", forward)
-    options = SHORT_LAST_BATCH | EVERY_TWO
-    with compiling_as_0_5(), pytest.raises(KeyboardInterrupt):
-        solvent.train(make(tmp_path / "out", Reporter(interrupts=3), **options), compare=False, **notebook.terms)
-
-    trainer = make(tmp_path / "out", Reporter(), **options)
-    with pytest.warns(TrainingDiffers, match="Release 0.5.0.*filled the batches"):
-        assert solvent.train(trainer, resume_from_checkpoint=resumes, **notebook.terms).global_step == 4
-    assert (len(notebook.tasks), len(list_runs())) == (2, 1)
+    confirmed = train(notebook, MISREAD, resume_from_checkpoint=resumes, name=first_task)
+    resumed = train(notebook, MISREAD, resume_from_checkpoint=str(notebook.folder / "out" / "checkpoint-2"))
+    assert (len(notebook.tasks), len(list_runs())) == (3, 1)
+    assert_same_bits(confirmed, resumed)
 
 
-@pytest.mark.thorough(except_cases=["repeated"])
-@pytest.mark.parametrize("resumes", [True, None], ids=["checkpoint", "repeated"])
-def test_a_run_with_a_hook_at_the_start_of_each_epoch_keeps_its_tasks(
-    resumes: bool | None, notebook: Notebook, tmp_path: Path
+@pytest.mark.thorough
+@each_way
+def test_a_run_with_other_stops_is_refused_and_a_new_name_trains(
+    resumes: bool | None, notebook: Notebook, first_task: str
 ) -> None:
-    class Greeter(Reporter):
-        def on_epoch_begin(self, *_: Any, **__: Any) -> None:
-            print("a new epoch")
-
-    options = {"save_strategy": "steps", "save_steps": 3}  # an epoch has two updates
-    with compiling_as_0_5(), pytest.raises(KeyboardInterrupt):
-        solvent.train(make(tmp_path / "out", Greeter(interrupts=4), **options), **notebook.terms)
-
-    trainer = make(tmp_path / "out", Greeter(), **options)
-    assert solvent.train(trainer, resume_from_checkpoint=resumes, **notebook.terms).global_step == 6
-    assert ([spec.steps for spec in notebook.tasks.values()], len(list_runs())) == ([6, 6], 1)
+    other_stops = {"max_steps": 5}
+    with pytest.raises(InvalidRequest, match="may or may not be"):
+        train(notebook, other_stops, resume_from_checkpoint=resumes)
+    with pytest.raises(InvalidRequest, match="solvent task resume"):
+        train(notebook, other_stops, resume_from_checkpoint=resumes, name=first_task)
+    assert len(notebook.tasks) == 2
+    train(notebook, other_stops, resume_from_checkpoint=resumes, name="again")
+    assert len(list_runs()) == 2

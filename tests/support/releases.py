@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from solvent.ml.submitter import Request
+from solvent.ml.submitter import Request, compiler_version
 
 
 @dataclass(frozen=True)
@@ -14,6 +14,11 @@ class LaterRequest(Request):
     """A request with one more field."""
 
     priority: int = 0
+
+
+def raise_compiler_version(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Become a release that may read a script otherwise. A test imitates that by changing its script."""
+    monkeypatch.setattr(compiler_version, "CURRENT", compiler_version.CURRENT + 1)
 
 
 def change_compiler(monkeypatch: pytest.MonkeyPatch) -> None:

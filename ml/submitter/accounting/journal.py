@@ -19,6 +19,7 @@ import msgspec
 from solvent.machine.directories import data_path
 from solvent.machine.file_locks import lock_file
 from solvent.ml.submitter import migrations
+from solvent.ml.submitter.compiler_version import UNKNOWN
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, NewerFormat, RunBusy
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.plan import Plan, Round
@@ -151,6 +152,8 @@ class Journal:
     created: float = field(default_factory=time.time)
     former_name: str = ""
     """A second name that it answers to: the model's class, if the run was named after a repository or a folder."""
+    compiler_version: int = UNKNOWN
+    """The version of the compiler that made its tasks."""
 
     @classmethod
     def read(cls, folder: Path) -> Journal:

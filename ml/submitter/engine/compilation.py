@@ -8,15 +8,18 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
-from solvent.ml import training
+from solvent.ml.submitter import compiler_version
+from solvent.ml.submitter.accounting.journal import Journal, find_run
 from solvent.ml.submitter.engine.builder import Compile
 from solvent.ml.submitter.engine.cache_limit import prune_weights, read_limit
-from solvent.ml.submitter.inputs import shuffled_loaders
-from solvent.ml.submitter.inputs.start_state import without_configuration
+from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.inputs.schedule_parts import resumes
+from solvent.ml.submitter.inputs.start_state import Start, without_configuration
 from solvent.ml.submitter.pricing.offer import drop_reports_if_needed, widen_if_needed
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import log, patiently
 from solvent.ml.submitter.tasks.task_files import compile_into, settle_folder
+from solvent.runtime.pallets.tasks import TASKS
 
 if TYPE_CHECKING:
     from solvent.ml.capture.config import TrainingConfig
@@ -36,17 +39,14 @@ def make_compiler(
     def compile_source(folder: Path, shards: int, overrides: Sequence[str]) -> Bundle:
         if callable(source):
             return source(folder, shards, overrides)
-        bundle = compile_into(source, request.hosting.reach, steps, batch_size, folder, shards, overrides)
-        if not isinstance(source, str | Path | training.bundle.Bundle):  # release 0.2.0 had no `TrainingConfig`
-            return bundle
-        # This returns another bundle only if the request continues a task of release 0.2.0.
-        recompile = shuffled_loaders.plan_recompile(source, steps, batch_size, *overrides)
-        return patiently(client, partial(shuffled_loaders.match_base, client, request.start, bundle, recompile, folder))
+        return compile_into(source, request.hosting.reach, steps, batch_size, folder, shards, overrides)
 
     def compile_for_network(folder: Path, shards: int, overrides: Sequence[str]) -> Bundle:
         cache_limit = read_limit()  # an invalid limit is reported before the long compilation
         compiled = compile_source(folder, shards, overrides)
         compiled.require_weights()
+        if shards == 1 and not overrides:  # otherwise the user has asked for other steps
+            patiently(client, partial(require_known_first_step, client, compiled, request.start))
         if not compiled.is_whole:  # no refusal: one machine may pay, and the one with the secret fetch the result
             log(f"Warning: {compiled.describe_missing_secret()}. Until then, this machine cannot use the result.")
 
@@ -60,3 +60,32 @@ def make_compiler(
         return bundle
 
     return compile_for_network
+
+
+def require_known_first_step(client: Client, bundle: Bundle, start: Start) -> None:
+    """Raise `InvalidRequest` if a new run would repeat an unfinished schedule, perhaps only for another compiler."""
+    base_id = start.continues
+    if not isinstance(base_id, bytes) or start.first_step is not None:
+        return
+    base = client.read(TASKS, base_id)
+    if base is None:
+        return
+    done = base.spec.first_step + base.spec.steps
+    if done >= base.spec.scalar_rows or _has_current_compiler(base_id) or resumes(bundle, base_id, base.spec):
+        return
+    raise InvalidRequest(
+        f"task 0x{base_id.hex()} ended at step {done:,} of {base.spec.scalar_rows:,}, and this training has other "
+        "samples, another schedule or another program. Either you have changed it, or another release of Solvent "
+        "compiled that task otherwise. Nothing was paid: `first_step` (--first-step) says at which of this "
+        f"training's {bundle.record.steps:,} steps to continue from that task's state, and 0 starts its schedule again"
+    )
+
+
+def _has_current_compiler(task_id: bytes) -> bool:
+    """Return whether this machine knows that today's `compiler_version` made a task."""
+    folder = find_run(task_id)
+    if folder is None:
+        return False
+    journal = Journal.read(folder)
+    is_adopted = any(entry.is_adopted for entry in journal.entries if entry.task == task_id)
+    return journal.compiler_version == compiler_version.CURRENT and not is_adopted

@@ -1,7 +1,8 @@
 """The runs of one or several evaluations: finding those of an earlier call, and fitting all into one budget.
 
 A run's journal has the digest of its evaluation, and is written before anything is paid. So a repeated call reopens the
-run, and `Run` sees to it that its task is paid once.
+run, and `Run` sees to it that its task is paid once. Under another `compiler_version`, the same call may have had
+another digest, so the user decides about such a run.
 """
 
 from __future__ import annotations
@@ -15,28 +16,35 @@ from pathlib import Path
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.development import is_own_chain
+from solvent.formats.evaluation_format import TABLE_PREFIX
 from solvent.keys import account_of
 from solvent.machine.directories import data_path
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
+from solvent.ml.submitter import compiler_version
 from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, list_runs, locked
-from solvent.ml.submitter.errors import BudgetExceeded
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
+from solvent.ml.submitter.inputs.equivalence import have_same_shapes
 from solvent.ml.submitter.launch.cost_cap import describe_excess, explain_fees, quote_maximum
 from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.run import SINGLE, Run, fit_price_limits
 from solvent.ml.submitter.tasks.private_tasks import describe_readers, resolve_allowlist
-from solvent.ml.submitter.tasks.task_files import as_compiled
+from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.confirmation import FULL_ASSURANCE, describe_obstacle
-from solvent.ml.submitter.train_call.reuse.stored_tasks import read_live_task
+from solvent.ml.submitter.train_call.reuse.stored_tasks import describe_task, is_in_series, read_live_task
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.proof import state_layout
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.terminal import print_line
 
 PUBLIC = "The rows, their labels and the weights become public."
 PRIVATE = "You choose the workers of a private evaluation, so its score convinces others less."
-CHECKED_CHOICE = "checked_choice"
-"""A key of a journal's extras, which release 0.5.0 did not write."""
+OTHER_VERSION = (
+    "a release of Solvent with other defaults or another compiler has paid for {all}, which may or may not be this "
+    "evaluation. Nothing was paid: in `solvent.evaluate` or `solvent task evaluate`, the name 0x{task} returns that "
+    "task's score, of the rows and the output that it chose. A new `name` evaluates again"
+)
 
 
 @dataclass(frozen=True)
@@ -81,20 +89,70 @@ def _list_own_runs(payment: Payment) -> dict[Path, Journal]:
     return {folder: journal for folder, journal in list_runs().items() if (journal.chain, journal.account) == owner}
 
 
-def list_paid_digests(payment: Payment) -> set[str]:
-    """Return the digests of the evaluations that release 0.5.0 paid for from this account, unless they failed."""
-    digests = set()
-    for journal in _list_own_runs(payment).values():
-        is_of_0_5 = journal.evaluation_digest and CHECKED_CHOICE not in journal.extras
-        if is_of_0_5 and journal.latest is not None and read_live_task(payment.client, journal.latest) is not None:
-            digests.add(journal.evaluation_digest)
-    return digests
+def _list_misread(payment: Payment, bundle: Bundle, base: bytes | None) -> dict[Path, Journal]:
+    """Return the paid runs that another `compiler_version` may have made of an evaluation of the task ``base``."""
+    misread = {}
+    for folder, journal in _list_own_runs(payment).items():
+        task_id = journal.latest
+        if not journal.evaluation_digest or journal.compiler_version == compiler_version.CURRENT or task_id is None:
+            continue
+        task = read_live_task(payment.client, task_id)
+        if task is None or task.spec.base != (base or b""):
+            continue
+        earlier_bundle = kept_bundle(task_id)
+        if earlier_bundle is None or have_same_shapes(earlier_bundle, bundle):
+            misread[folder] = journal
+    return misread
+
+
+def require_not_misread(payment: Payment, runs: Sequence[Run], names: Sequence[str]) -> None:
+    """Raise `InvalidRequest` if any of the ``runs`` is new, and a run with one of the ``names`` may have paid."""
+    new_run = next((run for run in runs if not (run.folder / JOURNAL_FILE).exists()), None)
+    if new_run is None:
+        return
+    namesakes = [
+        (journal.latest, journal)
+        for journal in _list_misread(payment, new_run.builder.bundle, new_run.request.start.base).values()
+        if journal.latest
+        and any(is_in_series(theirs, ours) for theirs in (journal.name, journal.former_name) for ours in names)
+    ]
+    if namesakes:
+        listed = " and ".join(describe_task(task_id, journal.name, journal.created) for task_id, journal in namesakes)
+        raise InvalidRequest(OTHER_VERSION.format(all=listed, task=namesakes[0][0].hex()))
+
+
+def find_confirmed_digest(payment: Payment, bundle: Bundle, request: Request, task_id: bytes) -> str:
+    """Return the digest of the task that the user takes for an evaluation. Raises `InvalidRequest` if it cannot be."""
+    for journal in _list_misread(payment, bundle, request.start.base).values():
+        earlier_bundle = kept_bundle(task_id) if journal.latest == task_id else None
+        if earlier_bundle is not None and _list_tables(earlier_bundle) == _list_tables(bundle):
+            return journal.evaluation_digest
+    digest = digest_evaluation(bundle, request)
+    if any(run.latest == task_id and run.evaluation_digest == digest for run in _list_own_runs(payment).values()):
+        return digest
+    raise InvalidRequest(
+        f"task 0x{task_id.hex()} is not a paid evaluation of this model with this `scorer`: give its scorer, or a new "
+        "`name` to evaluate again"
+    )
+
+
+def _list_tables(bundle: Bundle) -> set[str]:
+    return {name for name in state_layout(check_bytes(bundle.record.train)) if name.startswith(TABLE_PREFIX)}
 
 
 def open_evaluation(
-    payment: Payment, bundle: Bundle, request: Request, digest: str, name: str, former_name: str = ""
+    payment: Payment,
+    bundle: Bundle,
+    request: Request,
+    digest: str,
+    name: str,
+    former_name: str = "",
+    is_confirmed: bool = False,
 ) -> Run:
-    """Return the run of an earlier call with this digest, or else a new one that has not started. Neither pays."""
+    """Return the run of an earlier call with this digest, or else a new one that has not started. Neither pays.
+
+    :param is_confirmed: whether the digest is that of a task which the user has named, and not of the ``bundle``.
+    """
     client = payment.client
     for folder, journal in _list_own_runs(payment).items():
         if journal.evaluation_digest != digest:
@@ -102,6 +160,9 @@ def open_evaluation(
         run = Run.open(folder, payment.secret_key, client)
         if journal.is_finished and client.read(tasks.TASKS, journal.latest) is None:
             continue  # a development chain began again
+        if journal.compiler_version != compiler_version.CURRENT and not is_confirmed:
+            with run.editing() as edited:  # today's compiler makes the same of it, so no other call asks about it
+                edited.compiler_version = compiler_version.CURRENT
         if not journal.is_finished:
             for _ in run.check_proofs():  # this journals the refund of a task that has ended since
                 pass
@@ -109,10 +170,8 @@ def open_evaluation(
         if any(entry.state is EntryState.SUBMITTED for entry in run.journal.get_round(0).values()):
             print_line(f"{run.name!r} was submitted before, so it is not paid again.")
         return run
-    run = Run.create(payment.secret_key, client, as_compiled(bundle), SINGLE, request, name, former_name=former_name)
+    run = Run.create(payment.secret_key, client, bundle, SINGLE, request, name, former_name=former_name)
     run.journal.extras["evaluation"] = digest
-    if not is_compiling_as_0_5():
-        run.journal.extras[CHECKED_CHOICE] = "yes"
     return run
 
 
@@ -149,7 +208,7 @@ def require_affordable(
     if payment.budget is None or any(digest_evaluation(bundle, request) in begun for bundle in bundles):
         return
     runs = [
-        Run.create(payment.secret_key, payment.client, as_compiled(bundle), SINGLE, own_request)
+        Run.create(payment.secret_key, payment.client, bundle, SINGLE, own_request)
         for bundle, own_request in zip(bundles, own_requests, strict=True)
     ]
     _fit_to_budget(runs, payment.budget)

@@ -26,10 +26,10 @@ from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
 from solvent.interception import get_stand_in
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig
-from solvent.ml.capture.evaluation.earlier_choice import describe_or_recall
 from solvent.ml.capture.host.child_process import may_compare
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.mode_switches import has_own_modes
+from solvent.ml.submitter.accounting.task_names import TASK_ID
 from solvent.ml.submitter.engine.cache_limit import holding_weights
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
@@ -39,9 +39,10 @@ from solvent.ml.submitter.evaluate_call.runs import (
     claiming,
     count_spent,
     digest_evaluation,
-    list_paid_digests,
+    find_confirmed_digest,
     open_evaluation,
     require_affordable,
+    require_not_misread,
     start_within_budget,
 )
 from solvent.ml.submitter.evaluate_call.score_folder import ScoreFolder
@@ -63,7 +64,6 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.column_names import read_column_names
 from solvent.ml.training.datasets.data import ColumnNames
 from solvent.ml.training.tensors import Tensors, layout_of
-from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 from solvent.runtime.trees import root_of_joined
 from solvent.runtime.vm.job import DataSource
@@ -97,7 +97,10 @@ def describe_requested(
     """Describe the evaluation of the weights that a request names, on the columns that they were trained on."""
     evaluated = with_requested_weights(payment.client, model, request)
     columns = None if has_trainer else find_training_columns(payment.client, model, request)
-    return describe_as_paid(payment, partial(describe, evaluated, training=columns), request, warn_user)
+    config = describe(evaluated, training=columns)
+    if config.doubt:
+        warn_user(config.doubt)
+    return config
 
 
 def describe_local(model: Any, describe: Callable[..., EvaluationConfig], has_trainer: bool) -> EvaluationConfig:
@@ -135,40 +138,21 @@ def find_training_columns(client: Client | None, model: Any, request: Request) -
     return None if bundle is None else read_column_names(bundle.folder)
 
 
-def describe_as_paid(
-    payment: Payment, describe: Callable[[], EvaluationConfig], request: Request, warn: Callable[[str], None]
-) -> EvaluationConfig:
-    """Describe an evaluation, or the one that release 0.5.0 has paid for instead. Warn of doubts about its score."""
-
-    def is_paid(config: EvaluationConfig) -> bool:
-        paid = list_paid_digests(payment)
-        if not paid or config.ignores_target:
-            return False
-        with tempfile.TemporaryDirectory(prefix="solvent-") as scratch:
-            try:
-                interval = choose_interval(config, request.checkpoint_interval)
-                bundle = compile_evaluation(config, Path(scratch), interval, compare=False)
-            except SolventError:
-                return False
-            return digest_evaluation(bundle, _with_assurance(request)) in paid
-
-    config = describe_or_recall(describe, is_paid)
-    if config.doubt:
-        warn(config.doubt)
-    return config
-
-
-def _with_assurance(request: Request) -> Request:
-    return replace(request, assurance=request.assurance or tasks.FULL)
-
-
 def run_evaluations(
-    payment: Payment, configs: Sequence[EvaluationConfig], request: Request, folder: ScoreFolder | None
+    payment: Payment,
+    configs: Sequence[EvaluationConfig],
+    request: Request,
+    folder: ScoreFolder | None,
+    name: str | None = None,
 ) -> list[Evaluation]:
-    """Evaluate one model on several sets of rows, side by side and within one budget. Raises as `solvent.evaluate`."""
+    """Evaluate one model on several sets of rows, side by side and within one budget. Raises as `solvent.evaluate`.
+
+    :param name: as in `solvent.evaluate`. It can be a task's id only if there is one set of rows.
+    """
     client = payment.client
     model = configs[0].model
-    request = _with_assurance(request)
+    confirmed = bytes.fromhex(name.removeprefix("0x")) if name and TASK_ID.fullmatch(name) else None
+    request = replace(request, assurance=request.assurance or tasks.FULL)
     if request.start.base is None:  # the weights of a model that Solvent trained come from its settled state
         request = replace(request, start=Start(fine_tunes=Origin.of(client, model).task))
 
@@ -184,21 +168,24 @@ def run_evaluations(
                 SINGLE,
                 payment.budget,
                 partial(_compile_all, configs, intervals, Path(scratch)),
-                partial(require_affordable, payment, request, requests),
+                (lambda _: None) if confirmed else partial(require_affordable, payment, request, requests),
             )
             _print_comparisons(bundles)
             digests = [digest_evaluation(bundle, request) for bundle in bundles]
+            if confirmed:
+                digests = [find_confirmed_digest(payment, bundles[0], request, confirmed)]
             if folder is not None:
                 bundles = folder.fit(client, bundles, request)
 
             # 2. Find the runs of an earlier call, or create them. The trace's resets have fixed the checkpoints.
-            name = f"{name_model(model)}-evaluation"
-            former_name = f"{type(model).__name__}-evaluation"
+            former_name = name or f"{type(model).__name__}-evaluation"
+            name = name or f"{name_model(model)}-evaluation"
             claims.enter_context(claiming(payment, digests, name))
             runs = [
-                open_evaluation(payment, bundle, own_request, digest, name, former_name)
+                open_evaluation(payment, bundle, own_request, digest, name, former_name, confirmed is not None)
                 for bundle, own_request, digest in zip(bundles, requests, digests, strict=True)
             ]
+            require_not_misread(payment, runs, (name, former_name))
 
         # 3. Price all of them, before the first is paid. Then each has a journal, which another call finds.
         if folder is not None:

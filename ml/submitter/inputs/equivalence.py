@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
     from solvent.runtime.pallets.tasks import TaskSpec
     from solvent.runtime.vm.check import CheckedProgram
+    from solvent.runtime.vm.types import TensorType
 
 FIRST_STEPS = 3
 """The steps in which different losses prove another training. Later, rounding alone may drive them apart."""
@@ -69,6 +70,17 @@ def compare_programs(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
 def differ_statically(old: Bundle, new: Bundle) -> bool:
     """Return whether two bundles have other tensors or learning rates. It runs neither."""
     return _read_model_types(old) != _read_model_types(new) or scalars_differ(old, new)
+
+
+def have_same_shapes(old: Bundle, new: Bundle) -> bool:
+    """Return whether two bundles may have the same model: they share tensors, and each has one shape in both.
+
+    Another compiler may leave out other tensors, or keep them in another dtype.
+    """
+    old_types = _read_model_types(old)
+    new_types = _read_model_types(new)
+    shared = old_types.keys() & new_types.keys()
+    return bool(shared) and all(old_types[name].shape == new_types[name].shape for name in shared)
 
 
 def _compare_by_running(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
@@ -128,7 +140,7 @@ def _check_train_program(bundle: Bundle) -> CheckedProgram:
     return check_program(decode_program(bundle.record.train))
 
 
-def _read_model_types(bundle: Bundle) -> dict[str, object]:
+def _read_model_types(bundle: Bundle) -> dict[str, TensorType]:
     """Return the types of the model's tensors, by their names in the state."""
     names = {tensor.state for tensor in bundle.record.model_tensors}
     return {name: kind for name, _, kind in _check_train_program(bundle).state if name in names}

@@ -139,7 +139,7 @@ def require_fit(bundle: Bundle, layout: Layout, state_label: str) -> None:
         if name.startswith("step.") and name not in layout and name.replace("step.", MODEL, 1) in layout:
             raise IncompatibleStart(
                 f"{state_label} has no step count for {name.removeprefix('step.')!r}, which this training needs: "
-                "release 0.5.0 kept none, or model or optimizer have changed. `fine_tunes` starts from its weights"
+                "its compiler kept none, or model or optimizer have changed. `fine_tunes` starts from its weights"
             )
         if own_layout.get(name) != layout.get(name):
             raise IncompatibleStart(

@@ -7,9 +7,8 @@ import importlib.util
 import json
 import os
 import shutil
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
@@ -82,7 +81,7 @@ def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
     if bundle.start_layout:
         fetch(files.START_FILE, file_limit(bundle.start_layout))
     if not bundle.is_whole:
-        with contextlib.suppress(FetchFailed):  # releases up to 0.6.0 wrote none
+        with contextlib.suppress(FetchFailed):  # a stored folder may lack it, and training does not need it
             fetch(REFERENCE_FILE, REFERENCE_LENGTH)
     for path in bundle.model_format.companions:
         with contextlib.suppress(FetchFailed):  # training does not need them; the result's folder says what it lacks
@@ -129,7 +128,6 @@ def capture(  # noqa: PLR0913 - one for each option of the subprocess
     archive: Mapping[str, Any] | None = None,
     shards: int = 1,
     figures: Sequence[str] = (),
-    is_released: bool = False,
     as_script: bool = False,
     for_verification: bool = False,
     caches_weights: bool = False,
@@ -140,7 +138,6 @@ def capture(  # noqa: PLR0913 - one for each option of the subprocess
     :param archive: the `Settings` of an archive.
     :param shards: the number of shards that share the batches.
     :param figures: overrides of the file's hyperparameters, such as ``lr=0.001``.
-    :param is_released: read a loader as release 0.2.0 did (`solvent.ml.submitter.inputs.shuffled_loaders`).
     :param as_script: keep random initial weights where `solvent.train` keeps them, and let casts round.
     :param for_verification: accept a trainer that may stop early or pick its best checkpoint.
     :param caches_weights: write large weights into this machine's cache of weights, and only list them in the folder.
@@ -163,8 +160,6 @@ def capture(  # noqa: PLR0913 - one for each option of the subprocess
         arguments += ["--shards", str(shards)]
     for override in figures:
         arguments += ["--set", override]
-    if is_released:
-        arguments.append("--released")
     if as_script:
         arguments.append("--as-script")
     if for_verification:
@@ -245,11 +240,6 @@ def compile_into(
         copy_bundle(bundle, folder, ignored=("note.json", "fingerprint.json"))
         write_atomically(folder / training.bundle.RECORD_FILE, encode(bundle.record))
     return training.bundle.Bundle.open(folder)
-
-
-def as_compiled(bundle: Bundle) -> Callable[[Path, int, Sequence[str]], Bundle]:
-    """Return the source from which a run takes a bundle as it is, without matching it with a continued task."""
-    return partial(compile_into, bundle, PUBLIC_ONLY, None, None)
 
 
 def settle_folder(compiled: Bundle, chosen: Bundle) -> None:

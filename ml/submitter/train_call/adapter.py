@@ -11,7 +11,6 @@ from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import NO_STOPS, LoopStops, TrainingCall
 from solvent.ml.submitter.train_call.local.call import LocalCall
-from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import Bundle
 
@@ -32,15 +31,15 @@ class Completed(NamedTuple):
 class Adapter(ABC):
     """The user's side of one call. Its members are in the order in which `run_stages` first uses them. Mutable."""
 
-    def __init__(self, call: TrainingCall | LocalCall, default_name: str, initial: Any = None) -> None:
+    def __init__(self, call: TrainingCall | LocalCall, default_name: str) -> None:
         self.call = call
         """The call. `restore` replaces it with one that starts from the checkpoint's weights."""
         self.default_name = default_name
         """The name of the model's class. Unless the user gave a name, the run answers to that too."""
-        self.initial = initial
-        """The user's keyword ``initial`` of a plain call."""
         self.journal_extras: Mapping[str, str] = {}
         """What the journal of a new run keeps for a later `restore`."""
+        self.question = ""
+        """What the user must decide before a new run is paid, if `restore` has found one that may continue."""
         self.contexts = ExitStack()
         """The contexts that span several stages. They end after the certificate, unless the adapter ends them first."""
 
@@ -69,10 +68,6 @@ class Adapter(ABC):
     @abstractmethod
     def describe(self) -> UserObjects:
         """Return the training that the user's objects would do."""
-
-    def find_shuffled(self, objects: UserObjects) -> RequestedTraining | None:
-        """Return the training on shuffled samples instead of recorded batches, if an earlier payment requires that."""
-        return None
 
     def read_stops(self) -> LoopStops:
         """Return where the user's code reads the weights, in the training that was last described."""

@@ -24,7 +24,7 @@ from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.mode_switches import with_training_weights
 from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import advance_generators
-from solvent.ml.submitter.accounting.task_names import read_note
+from solvent.ml.submitter.accounting.task_names import TASK_ID, read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.events import TaskProgress, TaskReplaced
 from solvent.ml.submitter.inputs.continued_format import list_outdated_files
@@ -43,6 +43,7 @@ from solvent.ml.submitter.train_call.model_origin import (
     remember_advanced,
     remember_checkpoint,
     remember_result,
+    was_loaded_by_this_process,
 )
 from solvent.ml.submitter.train_call.optimizer_state import (
     advance_scheduler,
@@ -54,7 +55,7 @@ from solvent.ml.submitter.train_call.optimizer_state import (
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.reuse.named_seeds import choose_first_seed, choose_later_seed
 from solvent.ml.submitter.train_call.reuse.seeds import find_user_seed, mark_stream
-from solvent.ml.submitter.train_call.reuse.stored_tasks import list_series
+from solvent.ml.submitter.train_call.reuse.stored_tasks import find_owner_name, list_series
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import (
     UserObjects,
@@ -164,7 +165,7 @@ class Call(ABC):
         """Return an earlier task that the call's weights can be taken from."""
 
     @abstractmethod
-    def find_task_with_state(self, optimizer_digest: str) -> bytes | None:
+    def find_task_with_state(self) -> bytes | None:
         """Return an earlier task that has both the call's weights and its optimizer state."""
 
     @abstractmethod
@@ -215,6 +216,8 @@ class TrainingCall(Call):
     payer: Payer
     own_name: str | None = field(init=False)
     """The user's name for this very training; None without one, or if the call before had it too."""
+    confirmed_loop: str = field(init=False)
+    """If the user's name is the id of an earlier call's task in this loop, the name of that task; otherwise empty."""
 
     def __post_init__(self) -> None:
         request = self.request
@@ -226,7 +229,8 @@ class TrainingCall(Call):
         with stage("identifying the weights"):
             self.origin = Origin.of(self.payer.client, self.model)
         self.trains_further = self.advances and (self.origin.is_trained or self.has_checkpoint)
-        self.own_name = None if self._shares_name_with_previous_call() else self.payer.name
+        self.confirmed_loop = self._find_confirmed_loop()
+        self.own_name = None if self.confirmed_loop or self._shares_name_with_previous_call() else self.payer.name
         start_weights = self.start_digest if self.trains_further else FIRST_CALL
         user_seed = find_user_seed(request, self.own_seed)
         if user_seed is not None and request.seed is None and self.payer.name:
@@ -251,6 +255,14 @@ class TrainingCall(Call):
             earlier = "a random seed" if self.script_seed is None else f"the seed {self.script_seed}"
             warn_of_difference(SEED_HOLDS.format(name=self.payer.name, earlier=earlier, ours=self.replaced_seed))
 
+    def _find_confirmed_loop(self) -> str:
+        name = self.payer.name
+        if not self.trains_further or self.has_checkpoint or not name or not TASK_ID.fullmatch(name):
+            return ""
+        task_id = bytes.fromhex(name.removeprefix("0x"))
+        note = read_note(task_id)
+        return find_owner_name(task_id, note) if note and was_loaded_by_this_process(task_id) else ""
+
     def _shares_name_with_previous_call(self) -> bool:
         """Return whether the weights come from a task of a call with this call's name."""
         name = self.payer.name
@@ -262,14 +274,11 @@ class TrainingCall(Call):
         task_id = self.origin.task
         return None if task_id is None or is_state_deleted(task_id) else task_id
 
-    def find_task_with_state(self, optimizer_digest: str) -> bytes | None:
+    def find_task_with_state(self) -> bytes | None:
         origin = self.origin
         if not self.advances or not origin.tasks:
             return None
-        # Releases up to 0.4.0 stored the second digest.
-        task_id = origin.find_full_state(digest_optimizer_roots(self.carried)) or origin.find_full_state(
-            optimizer_digest
-        )
+        task_id = origin.find_full_state(digest_optimizer_roots(self.carried))
         return None if task_id is None or is_state_deleted(task_id) else task_id
 
     def read_program(self, base_id: bytes) -> bytes:

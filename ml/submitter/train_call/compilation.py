@@ -75,7 +75,7 @@ def _compile_for_cheapest_start(call: Call, objects: UserObjects) -> CompiledTra
         raise InvalidRequest("`advance` cannot be combined with `mapped`: the moments would be of mapped weights")
     call.carried = read_optimizer_state(unwrap(call.model), objects.trainer.optimizer) if call.advances else {}
     optimizer_digest = digest_optimizer_state(call.carried)
-    full_state_task = call.find_task_with_state(optimizer_digest)
+    full_state_task = call.find_task_with_state()
 
     user_init = {}
     if not call.continues_training:  # the user's `initial` must not draw trained weights again

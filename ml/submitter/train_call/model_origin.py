@@ -7,7 +7,6 @@ from tell them apart. After a restart each call loads the same result again, so 
 from __future__ import annotations
 
 import hashlib
-import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import cache, partial
@@ -19,6 +18,7 @@ from torch import nn
 
 from solvent.client import Client
 from solvent.machine.atomic_files import write_atomically
+from solvent.ml.submitter import migrations
 from solvent.ml.submitter.accounting.journal import Journal, list_runs
 from solvent.ml.submitter.accounting.task_names import read_note, read_notes, read_record, write_note
 from solvent.ml.submitter.tasks.task_files import tasks_folder
@@ -58,8 +58,8 @@ class Origin:
         digest_bytes = cache(partial(digest_weights, model))
         settled = []
         for task_id, note in read_notes():
-            is_of_earlier_release = bool(note.model) and not note.model.startswith(ROOTS_PREFIX)
-            if note.model != (digest_bytes() if is_of_earlier_release else weights):
+            hashes_bytes = bool(note.model) and not note.model.startswith(ROOTS_PREFIX)
+            if note.model != (digest_bytes() if hashes_bytes else weights):
                 continue
             if client is None or _has_settled_as_loaded(client, task_id):
                 settled.append(task_id)
@@ -148,12 +148,12 @@ class StateDigests:
 
 def remember_checkpoint(task_id: bytes, step: int, digests: StateDigests) -> None:
     """Store the digests of the state that was loaded from the middle of a task."""
-    write_atomically(_checkpoint_file(task_id, step), json.dumps(asdict(digests)).encode())
+    migrations.CHECKPOINT_DIGESTS.write(_checkpoint_file(task_id, step), asdict(digests))
 
 
 def read_checkpoint_digests(task_id: bytes, step: int) -> StateDigests | None:
     """Return what `remember_checkpoint` stored, if anything."""
-    return read_record(_checkpoint_file(task_id, step), StateDigests)
+    return read_record(_checkpoint_file(task_id, step), StateDigests, migrations.CHECKPOINT_DIGESTS)
 
 
 def _checkpoint_file(task_id: bytes, step: int) -> Path:

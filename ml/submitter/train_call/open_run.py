@@ -16,34 +16,40 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import partial
 from operator import attrgetter
+from shlex import quote
 
 from solvent.ml.submitter.accounting.budget import has_calls_in_mempool
-from solvent.ml.submitter.accounting.journal import EntryState, Journal, find_run, read_plan
+from solvent.ml.submitter.accounting.journal import EntryState, Journal, find_run
 from solvent.ml.submitter.engine.adoption import adopt_task
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.launch.cost_cap import choose_limit, fit_quote
 from solvent.ml.submitter.plan import CheckpointStops, Single, Stops
 from solvent.ml.submitter.retry import wait_until
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.private_tasks import require_public, resolve_allowlist
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
-from solvent.ml.submitter.tasks.task_files import as_compiled
+from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.call import Payer, TrainingCall
 from solvent.ml.submitter.train_call.certified_folder import require_certifiable
 from solvent.ml.submitter.train_call.confirmation import confirm_price
 from solvent.ml.submitter.train_call.disk_space import describe_disk
 from solvent.ml.submitter.train_call.reuse.decision import EarlierTask
-from solvent.ml.submitter.train_call.reuse.earlier_releases.interrupted_calls import keep_first_format
 from solvent.ml.submitter.train_call.reuse.reused_task import reuse_task
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.reuse.seeds import derive_task_seed
 from solvent.ml.submitter.train_call.reuse.stored_tasks import LOST, decode_spec, read_live_task, write_fingerprint
 from solvent.ml.submitter.train_call.trainers.division import divide_loop, has_stops_of
+from solvent.ml.training.bundle import Bundle
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.names import is_name
 
 WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scalars_root")
 """The fields of a spec that follow from its bundle. Two specs that agree in them need the same uploads."""
+OTHER_STOPS = (
+    "{name!r} does not end its parts where this trainer reads the weights, so the trainer cannot continue it. Nothing "
+    "was paid: `solvent task resume {quoted}` finishes it and writes its model, and a new `name` trains again"
+)
 
 
 def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) -> Run:
@@ -120,13 +126,19 @@ def _open_paid_run(
     payer: Payer, requested: RequestedTraining, earlier: EarlierTask, status: str, extras: Mapping[str, str]
 ) -> Run:
     """Return the run of an earlier call's task, which has a result or may still get one."""
-    plan = requested.identity.plan
-    reuse_task(requested, earlier, status)
     folder = find_run(earlier.task_id)
-    if folder and has_stops_of(read_plan(Journal.read(folder)), plan):
-        return reopen(Run.open(folder, payer.secret_key, payer.client), payer.budget)
+    run = Run.open(folder, payer.secret_key, payer.client) if folder else None
+    has_stops = run is not None and has_stops_of(run.plan, requested.identity.plan)
+    if earlier.rests_on_confirmation and run is not None:
+        if requested.identity.fingerprint.is_loop and not (has_stops and _has_same_updates(run, requested)):
+            raise refuse_other_stops(run)
+        with run.editing() as journal:  # by these, a repeated or a resumed call finds the run as it reads it today
+            journal.extras |= {key: value for key, value in extras.items() if key != "named"}
+    reuse_task(requested, earlier, status)
+    if run is not None and has_stops:
+        return reopen(run, payer.budget)
 
-    # A release without runs submitted the task, or its journal was deleted.
+    # The task has no journal, or that was deleted.
     run = _create_run(payer, requested, sent=earlier)
     run.adopt(earlier.task_id, take_snapshot(payer.client, earlier.task_id).task.spec)
     if isinstance(run.plan, Single | CheckpointStops):  # its only task is paid
@@ -135,6 +147,15 @@ def _open_paid_run(
         start = _confirm(run, payer, requested, extras)
         start()
     return run
+
+
+def _has_same_updates(run: Run, requested: RequestedTraining) -> bool:
+    return list(run.builder.bundle.update_ends) == list(requested.identity.bundle.update_ends)
+
+
+def refuse_other_stops(run: Run) -> InvalidRequest:
+    """Return the error for a trainer that cannot continue a run which another `compiler_version` divided."""
+    return InvalidRequest(OTHER_STOPS.format(name=run.name, quoted=quote(run.name)))
 
 
 def _wait_for_mempool(payer: Payer) -> None:
@@ -158,7 +179,7 @@ def _create_run(payer: Payer, requested: RequestedTraining, sent: EarlierTask | 
     :param sent: an earlier call's task that is or may be paid, and so decides how the training is divided.
     """
     identity = requested.identity
-    source = as_compiled(keep_first_format(requested))
+    source = _choose_bundle(requested)
     create = partial(Run.create, payer.secret_key, payer.client, source, identity.plan, requested.request)
     run = create(requested.name, former_name=requested.former_name)
     task_seed = derive_task_seed(identity.fingerprint)
@@ -177,6 +198,17 @@ def _create_run(payer: Payer, requested: RequestedTraining, sent: EarlierTask | 
         run.journal.name = requested.name
     write_fingerprint(run.builder.bundle.folder, identity.fingerprint)  # each task's folder gets a copy
     return run
+
+
+def _choose_bundle(requested: RequestedTraining) -> Bundle:
+    """Return the bundle of a new run. It keeps the program of an earlier call's task, which may still arrive."""
+    bundle = requested.identity.bundle
+    earlier = requested.earlier_task
+    if earlier is None:
+        return bundle
+    if earlier.is_alive and (earlier.rests_on_confirmation or earlier.fingerprint.is_confirmed):
+        bundle = kept_bundle(earlier.task_id) or bundle
+    return bundle.with_program(decode_spec(earlier.note).program)
 
 
 def _confirm(run: Run, payer: Payer, requested: RequestedTraining, extras: Mapping[str, str]) -> Callable[[], None]:

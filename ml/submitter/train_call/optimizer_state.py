@@ -46,10 +46,7 @@ def read_optimizer_state(model: nn.Module, optimizer: Optimizer) -> dict[str, Pa
 
 
 def digest_optimizer_state(optimizer_state: Mapping[str, ParameterState]) -> str:
-    """Return a digest of the bytes of an optimizer's state. Fingerprints store it, so it must never change.
-
-    Releases up to 0.4.0 also stored it for the state that they loaded from a task.
-    """
+    """Return a digest of the bytes of an optimizer's state. Fingerprints store it, so it must never change."""
     return _digest(optimizer_state, bytes_of)
 
 

@@ -18,8 +18,6 @@ from solvent.ml.submitter.train_call.adapter import Adapter
 from solvent.ml.submitter.train_call.call import Call, TrainingCall, follow_round
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.local.call import TRAINED_LOCALLY, LocalCall
-from solvent.ml.submitter.train_call.reuse.earlier_releases.shuffled_calls import find_shuffled_training
-from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import Bundle
@@ -52,10 +50,9 @@ class PlainAdapter(Adapter):
         settings: Mapping[str, Any],
         metrics: Metrics,
     ) -> None:
-        super().__init__(call, default_name=type(call.model).__name__, initial=settings.get("initial"))
+        super().__init__(call, default_name=type(call.model).__name__)
         plain_optimizer = unwrap_prepared(optimizer)
-        # Accelerate's loader counts epochs. With a plain optimizer it is read as in 0.4.0, whose tasks must be found
-        # again.
+        # Accelerate's loader counts epochs. Only a loop with its optimizer is taken for one that relies on that.
         self._prepared_loader = data if plain_optimizer is not optimizer else None
         self._arguments = (call.model, loss, plain_optimizer, data)
         self._data = data
@@ -71,9 +68,6 @@ class PlainAdapter(Adapter):
 
     def describe(self) -> UserObjects:
         return self.call.describe(self._arguments, self._settings)
-
-    def find_shuffled(self, objects: UserObjects) -> RequestedTraining | None:
-        return find_shuffled_training(self.paying_call, objects, self._arguments, self._settings)
 
     def adopt(self, objects: UserObjects, bundle: Bundle) -> None:
         self._bundle = bundle

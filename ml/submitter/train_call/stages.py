@@ -13,6 +13,7 @@ from typing import Any
 
 from solvent.interception import TrainArguments
 from solvent.ml.capture.host.frame_stack import with_large_frame_stack
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
@@ -23,7 +24,6 @@ from solvent.ml.submitter.train_call.compilation import compile_training
 from solvent.ml.submitter.train_call.local.call import LocalCall
 from solvent.ml.submitter.train_call.open_run import open_run
 from solvent.ml.submitter.train_call.plain_adapter import PlainAdapter
-from solvent.ml.submitter.train_call.reuse.readings import read_call
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining, identify_training
 from solvent.ml.submitter.train_call.trainers.trainer_adapter import TrainerAdapter
 from solvent.ml.submitter.train_call.user_objects import UserObjects
@@ -89,8 +89,12 @@ def build_adapter(
 
 def _open_paid(adapter: Adapter) -> tuple[Run, UserObjects]:
     # 2. Describe. A repeated call records the same batches, because it has the first call's seed.
-    # 3. Compile and identify. Both stages may be repeated, to read the call as it was paid for.
-    requested = read_call(adapter, partial(_identify, adapter))
+    objects = adapter.describe()
+
+    # 3. Compile and identify.
+    requested = _identify(adapter, objects)
+    if adapter.question and not requested.is_paid:
+        raise InvalidRequest(adapter.question)
     adapter.adopt(requested.objects, requested.identity.bundle)
 
     # 4. Price. If an earlier call has paid for this training, its run is reopened instead. A new run writes its journal

@@ -188,13 +188,6 @@ class UserObjects:
             yield {name: torch.from_numpy(array).to(device) for name, array in samples.items()}
 
 
-class QuietObjects(UserObjects):
-    """The user's objects as an earlier release read them, to find its task. They are not compared with PyTorch."""
-
-    def compile(self, folder: Path) -> Bundle:
-        return self.compile_quietly(folder)
-
-
 def _find_target(objective: Objective, data: Dataset) -> str | None:
     """Return the field that predictions are compared with. A model with its own loss may take it as an input."""
     non_inputs = [name for name in data.fields if name in objective.fields - objective.evidence]
@@ -210,7 +203,7 @@ def warn_of_difference(message: str) -> None:
 def digest_weights(model: nn.Module) -> str:
     """Return a digest of the bytes of a model's weights and buffers. It is stored, so it must never change.
 
-    It identifies the start of a loop's later call. Releases up to 0.4.0 stored it for all other weights too.
+    It identifies the start of a loop's later call.
     """
     return _digest_tensors(model, bytes_of)
 

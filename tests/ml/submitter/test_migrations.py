@@ -1,4 +1,4 @@
-"""The journals and notes that releases have stored open in today's layout, and newer ones are refused."""
+"""The records that releases have stored open in today's layout, and newer ones are refused."""
 
 from __future__ import annotations
 
@@ -29,6 +29,7 @@ from solvent.ml.submitter.accounting.task_names import NOTE_FILE, read_note, rea
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, JournalUnreadable, NewerFormat
 from solvent.ml.submitter.matching.worker_snapshot import SNAPSHOT_FILE, read_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.plan import Plan, Single
+from tests.support.archives import extract_tar
 from solvent.ml.submitter.request import Request
 from solvent.ml.workloads.shards import Shards
 
@@ -215,3 +216,18 @@ def test_a_workload_of_shards_becomes_a_run_also_after_a_crash(tmp_path: Path, m
     assert [(entry.task, entry.spec, entry.may_be_paid) for entry in journal.current_entries.values()] == [
         (sent, b"\xab\xcd", True)
     ]
+
+
+@pytest.mark.parametrize(("release", "version"), {"0.4.0": 1, "0.5.0": 1, "0.6.0": 2, "0.6.1": 3, "0.7.0": 3}.items())
+def test_a_stored_fingerprint_gets_the_version_of_its_compiler(release: str, version: int, tmp_path: Path) -> None:
+    extract_tar(DATA / release / "home.tar.xz", tmp_path)
+    (file,) = tmp_path.glob("home/solvent/tasks/*/fingerprint.json")
+    fingerprint = migrations.FINGERPRINT.read(file)
+    assert (fingerprint["version"], fingerprint["has_derived_seed"]) == (version, version == 3)
+    assert fingerprint["compiled"] == json.loads(file.read_bytes())["compiled"]
+
+
+def test_the_unnumbered_records_of_stops_keep_their_indices(tmp_path: Path) -> None:
+    records = {"0": {"is_read": True}, "2": {"is_read": False}}
+    (tmp_path / "stops.json").write_text(json.dumps(records))
+    assert migrations.STOPS.read(tmp_path / "stops.json") == {"records": records}

@@ -16,7 +16,7 @@ from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.request import DEFAULT_REQUEST, TASK_OPTIONS
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.task_files import capture
-from solvent.ml.submitter.train_call.reuse.earlier_releases.request_text import describe_terms
+from solvent.ml.submitter.train_call.reuse.request_text import describe_terms
 from tests.ml.submitter.honest_market import open_market
 from tests.scenarios.market import SUBMITTER
 from tests.support.chain import secret_key_of

@@ -152,7 +152,7 @@ class LocalCall(Call):
     def find_task_with_weights(self) -> bytes | None:
         return self.origin.task
 
-    def find_task_with_state(self, optimizer_digest: str) -> bytes | None:
+    def find_task_with_state(self) -> bytes | None:
         if self.held is None or not self.advances:
             return None
         return self.origin.task if self.held.digests.optimizer == digest_optimizer_roots(self.carried) else None

@@ -25,6 +25,11 @@ class Rule(Enum):
         "cannot be compared with an earlier training, because another release of Solvent or PyTorch compiled that one",
     )
     UNDECIDED = "ask", "still cannot be compared after both programs were tried"
+    OTHER_VERSION = (
+        "ask",
+        "differs from a training with its name and its model's shapes, which a release with other defaults or another "
+        "compiler paid for",
+    )
     NAME_TAKEN = "ask", "has a `name` that is taken by a training with another model, data or settings"
     UNPAID = (
         "new",
@@ -51,13 +56,20 @@ class EarlierTask(NamedTuple):
     was_replayed: bool = False
     is_alive: bool = False
     """Whether it is on chain, and has a result or may still get one."""
+    may_be_misread: bool = False
+    """Whether it is alive, and may be what another `compiler_version` made of this very call, whatever the verdict."""
     is_confirmed: bool = False
-    """Whether the call has its id as ``name``."""
+    """Whether the call has its id as ``name``, or that of an earlier call of its loop."""
     was_loaded_by_this_process: bool = False
+
+    @property
+    def rests_on_confirmation(self) -> bool:
+        """Whether only the user's word says that it is the call's training."""
+        return self.is_confirmed and self.verdict is not Verdict.SAME
 
 
 class Decision(NamedTuple):
-    """The rule that applies to a call, and the ``tasks`` that it is about: several only for a replay."""
+    """The rule that applies to a call, and the ``tasks`` that it is about: several only for a replay or a question."""
 
     rule: Rule
     tasks: Sequence[EarlierTask] = ()
@@ -66,7 +78,7 @@ class Decision(NamedTuple):
 def decide(ours: Fingerprint, is_named: bool, candidates: Sequence[EarlierTask]) -> Decision:
     """Decide on a call with the fingerprint ``ours``. If it ``is_named``, the ``candidates`` have that name."""
     same = [task for task in candidates if is_same_training(ours, task)]
-    matches = [task for task in same if is_named or not _is_other_model(ours, task)]
+    matches = [task for task in same if is_named or task.is_confirmed or not _is_other_model(ours, task)]
     with_our_seed = [task for task in candidates if not _has_other_seed(ours, task)]
     undecided = [task for task in with_our_seed if task.is_alive and task.verdict is Verdict.UNKNOWN]
 
@@ -78,6 +90,9 @@ def decide(ours: Fingerprint, is_named: bool, candidates: Sequence[EarlierTask])
         return Decision(_choose_for_match(best, is_named), [best])
 
     # A new task must neither risk a second payment nor take another training's name.
+    misread = [task for task in with_our_seed if task.may_be_misread]
+    if misread:
+        return Decision(Rule.OTHER_VERSION, misread)
     for task in with_our_seed:
         if task in undecided and task not in same:
             return Decision(Rule.UNDECIDED, [task])
@@ -93,6 +108,8 @@ def is_same_training(ours: Fingerprint, task: EarlierTask) -> bool:
     """Return whether a task is the call's training, whatever weights it started from."""
     if _has_other_seed(ours, task):
         return False
+    if task.may_be_misread and task.is_confirmed:
+        return True
     if task.verdict is Verdict.UNKNOWN:
         return task.was_replayed and task.is_confirmed
     return task.verdict is Verdict.SAME
@@ -134,7 +151,7 @@ def _choose_for_match(task: EarlierTask, is_named: bool) -> Rule:
         return Rule.RESUBMITTED
     if task.has_same_start:
         return Rule.REPEATED
-    if is_named:
+    if is_named or task.is_confirmed:
         return Rule.NAMED
     # A user who has the result has less reason to restart, so then only the randomly initialised layers may differ.
     was_loaded = bool(task.note.model)

@@ -1,7 +1,7 @@
 """The digests by which `solvent.train` recognises a training that it has paid for.
 
 They depend on what the user gave, so they outlast new fields of `Request` and changes of the compiler. They are stored:
-**if a byte of what is hashed here changes, scripts that have paid may pay again.**
+**if a byte of what is hashed here changes, raise `compiler_version.CURRENT`, or scripts that have paid pay again.**
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ import torch
 from solvent.ml.capture.batches.short_batches import list_shorter
 from solvent.ml.capture.init.initializers import locate_fresh
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.operation_digest import digest_operations
 from solvent.ml.progress import stage
+from solvent.ml.submitter import compiler_version
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.tasks.task_files import ROOT
-from solvent.ml.submitter.train_call.reuse.earlier_releases.request_text import describe_terms
+from solvent.ml.submitter.train_call.reuse.request_text import describe_terms
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset
@@ -74,10 +74,12 @@ class Fingerprint:
     """The steps after which a trainer reads the weights, except the last."""
     fresh: str = ""
     """The tensors that have their layer's default initialisation, if the model has frozen ones (`locate_fresh`)."""
-    is_shuffled: bool = False
-    """Whether the samples of the call's loader were shuffled, and its batches not recorded (`shuffled_calls`)."""
-    is_compiled_as_today: bool = False
-    """Whether the call was compiled outside of `compiling_as_0_5`."""
+    version: int = compiler_version.UNKNOWN
+    """The `compiler_version` that took these digests."""
+    is_confirmed: bool = False
+    """Whether only the user's word says that the task is this training. Its samples and length may then be others."""
+    may_hash_bytes: bool = False
+    """Whether `weights` may be the result of `digest_start_bytes`, as in a migrated fingerprint."""
     is_loop: bool = False
     """Whether it is known to be a trainer's loop, which may have more parts than `stops`."""
     has_derived_seed: bool = False
@@ -89,8 +91,13 @@ class Fingerprint:
     stream: str = ""
     """Where PyTorch's generator was when the call began (`mark_stream`)."""
 
+    @property
+    def start_weights(self) -> str:
+        """The part of `origin` that identifies the weights."""
+        return self.origin.partition(" ")[0]
 
-NO_FINGERPRINT = Fingerprint(UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN, is_shuffled=True)
+
+NO_FINGERPRINT = Fingerprint(UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN)
 """What is known of a task without a stored fingerprint."""
 
 
@@ -122,8 +129,8 @@ def take_fingerprint(
             compiler=digest_sources(*COMPILER),
             compiled=digest_compiled(account, request, bundle),
             fresh=" ".join(sorted(fresh)) if has_frozen else "",
-            is_compiled_as_today=not is_compiling_as_0_5(),
-            has_derived_seed=not is_compiling_as_0_5(),
+            version=compiler_version.CURRENT,
+            has_derived_seed=True,
             draws=draws,
         )
 
@@ -149,7 +156,7 @@ def _digest_draws(training: Training, fresh: Mapping[str, int], initial: Any) ->
 
 
 def digest_start_bytes(objects: UserObjects, initial: Any) -> str:
-    """Return the `Fingerprint.weights` that releases up to 0.4.0 stored: they hashed the bytes of float32 weights."""
+    """Return the `Fingerprint.weights` that hashes the bytes of the float32 weights, instead of their roots."""
     with stage("identifying the weights"), objects.as_captured():
         return digest_start(digest_weights(objects.trainer.model), initial)
 
@@ -225,10 +232,19 @@ def digest_compiled(account: bytes, request: Request, bundle: Bundle) -> str:
 
 @cache
 def digest_sources(*patterns: str) -> str:
-    """Return a digest of PyTorch's version and of some of Solvent's source files."""
+    """Return a digest of PyTorch's version and of some of Solvent's source files.
+
+    :raises FileNotFoundError: if a pattern matches no file, whose changes would otherwise go unnoticed.
+    """
     digest = hashlib.blake2b(torch.__version__.encode(), digest_size=32)
     for pattern in patterns:
-        for path in sorted((ROOT / "solvent").glob(pattern)):
+        paths = sorted((ROOT / "solvent").glob(pattern))
+        if not paths:
+            raise FileNotFoundError(
+                f"no file in {ROOT / 'solvent'} matches {pattern}: install Solvent again or, if you have moved the "
+                "file, update `COMPILER` and `TRACER`"
+            )
+        for path in paths:
             digest.update(path.read_bytes())
     return digest.hexdigest()
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from solvent.ml.submitter.accounting.task_names import Note
-from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, starts_alike
+from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, have_same_shapes, starts_alike
 from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import SINGLE
@@ -40,10 +40,14 @@ class TrainingIdentity:
 
     def compare(self, task_id: bytes, note: Note) -> Verdict:
         """Decide from digests whether an earlier task is this training, ignoring its seed and initial weights."""
-        if not note.spec or not self._has_same_steps(decode_spec(note)):
+        if not note.spec:
             return Verdict.DIFFERENT
+        spec = decode_spec(note)
         ours = self.fingerprint
         theirs = read_fingerprint(task_id)
+        has_same_length = spec.scalar_rows == self.bundle.record.steps or theirs.is_confirmed
+        if not has_same_length or not self._has_same_part(spec):
+            return Verdict.DIFFERENT
         if ours.origin != theirs.origin or ours.stops != theirs.stops:
             return Verdict.DIFFERENT
         if ours.compiled in (note.training, theirs.compiled):
@@ -63,15 +67,26 @@ class TrainingIdentity:
             return Verdict.DIFFERENT
         return Verdict.UNKNOWN
 
-    def _has_same_steps(self, spec: TaskSpec) -> bool:
-        """Return whether a task trains the requested steps, or their first part, from the requested base if any."""
-        start = self.request.start
-        schedule_steps = self.bundle.record.steps
-        if spec.scalar_rows != schedule_steps:
+    def may_be_misread(self, task_id: bytes, note: Note) -> bool:
+        """Return whether another `compiler_version` may have made a task of this very call.
+
+        Samples, programs, steps, stops and terms then prove nothing. Only the start and the model's shapes do.
+        """
+        ours = self.fingerprint
+        theirs = read_fingerprint(task_id)
+        if theirs.version == ours.version or not note.spec or not self._has_same_part(decode_spec(note)):
             return False
+        if theirs.start_weights != ours.start_weights:
+            return False
+        earlier_bundle = kept_bundle(task_id)
+        return earlier_bundle is None or have_same_shapes(earlier_bundle, self.bundle)
+
+    def _has_same_part(self, spec: TaskSpec) -> bool:
+        """Return whether a task trains the requested part of its schedule, from the requested base if any."""
+        start = self.request.start
         if self.fingerprint.is_loop:  # where its first part ends depends on the release, the compiler and the budget
             return spec.first_step == 0
-        if spec.first_step + spec.steps != (start.until or schedule_steps):
+        if spec.first_step + spec.steps != (start.until or spec.scalar_rows):
             return False
         if start.before is None:
             return True
@@ -84,6 +99,8 @@ class TrainingIdentity:
 
     def replay(self, task_id: bytes, note: Note) -> Verdict:
         """Compare an earlier task's program with this one by running both, for when `compare` cannot decide."""
+        if read_fingerprint(task_id).is_confirmed:  # its program is not this training's, even if nothing has changed
+            return Verdict.UNKNOWN
         spec = decode_spec(note)
         record = self.bundle.record
         earlier_bundle = kept_bundle(task_id)

@@ -26,7 +26,8 @@ OTHER_SEED = (
     "trains with this seed."
 )
 SAME_SEED = "This call gets that task's model. For another one, as in an ensemble, set another seed first."
-EARLIER_RELEASE = "An earlier release gave it a random seed. A new `name` trains with the script's seed."
+AS_COMPILED = "It keeps the program and the batches that it was submitted with, which may differ from today's."
+RANDOM_SEED = "It was trained with a random seed. A new `name` trains with the script's seed."
 
 
 def reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) -> None:
@@ -43,6 +44,9 @@ def reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) 
     print_line(f"{name!r} was submitted before, and {subject}is {status}: task 0x{earlier.task_id.hex()}.")
     print_line("What it has paid for is not paid again. The cost at the end includes that of the earlier calls.")
 
+    if earlier.rests_on_confirmation:
+        print_line(AS_COMPILED)
+
     theirs = _update_fingerprint(requested, earlier)
     if requested.has_adopted_seed:  # of which the call warns
         if not earlier.begins_alike:
@@ -57,7 +61,7 @@ def reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) 
     elif theirs.seed not in (None, ours.seed):
         warn_of_difference(OTHER_SEED.format(name=name, ours=ours.seed, theirs=theirs.seed))
     elif not theirs.has_derived_seed:
-        print_line(EARLIER_RELEASE)
+        print_line(RANDOM_SEED)
     elif earlier.note.model and not ours.is_loop and ours.origin == FIRST_CALL:
         # PyTorch would train a second copy of loaded weights with other random numbers.
         print_line(SAME_SEED)
@@ -70,13 +74,15 @@ def _update_fingerprint(requested: RequestedTraining, earlier: EarlierTask) -> F
     if stored is NO_FINGERPRINT:
         stored = replace(stored, fresh=ours.fresh, stream=ours.stream)
 
-    # What the task started from stays. Only a seeded call can supply what an earlier release did not store.
+    # What the task started from stays. Only a seeded call can supply what a migrated fingerprint lacks.
     has_initial_weights = earlier.has_same_start and earlier.task_id not in requested.held_results
     is_incomplete = not stored.has_derived_seed and stored.seed is None
     start = ours if is_incomplete and has_initial_weights and ours.seed is not None else stored
     updated = replace(
         ours,
+        is_confirmed=stored.is_confirmed or earlier.rests_on_confirmation,
         weights=start.weights,
+        may_hash_bytes=start.may_hash_bytes,
         fresh=start.fresh,
         draws=start.draws,
         seed=start.seed,

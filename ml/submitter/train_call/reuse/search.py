@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 
 from solvent.client import Client
 from solvent.keys import account_of
+from solvent.ml.submitter.accounting.task_names import Note
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.equivalence import Verdict
 from solvent.ml.submitter.plan import Single, Stops
@@ -17,9 +18,11 @@ from solvent.ml.submitter.train_call.compilation import CompiledTraining
 from solvent.ml.submitter.train_call.default_name import name_model
 from solvent.ml.submitter.train_call.model_origin import was_loaded_by_this_process
 from solvent.ml.submitter.train_call.reuse.decision import Decision, EarlierTask, Rule, decide, is_same_training
-from solvent.ml.submitter.train_call.reuse.fingerprint import UNKNOWN, digest_start_bytes, take_fingerprint
+from solvent.ml.submitter.train_call.reuse.fingerprint import digest_start_bytes, take_fingerprint
 from solvent.ml.submitter.train_call.reuse.identity import TrainingIdentity
 from solvent.ml.submitter.train_call.reuse.stored_tasks import (
+    describe_task,
+    list_later_parts,
     list_series,
     read_fingerprint,
     read_live_task,
@@ -35,6 +38,11 @@ QUESTIONS = {
     Rule.UNDECIDED: (
         "{theirs!r} has the same data and terms, but another release of Solvent or PyTorch compiled it, so it may or "
         "may not be this training. Nothing was paid: name='0x{task}' confirms that it is, and a new `name` trains again"
+    ),
+    Rule.OTHER_VERSION: (
+        "a release of Solvent with other defaults or another compiler has paid for {all}, which may or may not be this "
+        "training. Nothing was paid: name='0x{task}' takes that task's model as that release trained it, also for the "
+        "later calls of a loop, and pays only for parts that are left. A new `name` trains again"
     ),
     Rule.NAME_TAKEN: (
         "`name` {ours!r} belongs to another training, task 0x{task}: model, data, steps, seed or terms differ. Give "
@@ -70,13 +78,14 @@ def identify_training(
         objects=objects,
         identity=TrainingIdentity(account, payer.request, compiled.bundle, fingerprint, plan),
         request=replace(payer.request, start=compiled.start),
-        name=payer.name or name_model(call.model, call.certified.trainer),
+        name=call.confirmed_loop or payer.name or name_model(call.model, call.certified.trainer),
         former_name="" if payer.name else default_name,
         is_named=call.own_name is not None,
         stops=stops,
         is_series=payer.name != call.own_name,
         held_results=call.origin.tasks,
         has_adopted_seed=call.replaced_seed is not None,
+        is_confirmed_loop=bool(call.confirmed_loop),
     )
 
 
@@ -100,7 +109,9 @@ class RequestedTraining:
     has_adopted_seed: bool = False
     """Whether an earlier call's seed replaces the script's."""
     former_name: str = ""
-    """The suggestion of earlier releases, if the user gave no name."""
+    """The name of the model's class, if the user gave no name. Stored runs may have that as their only name."""
+    is_confirmed_loop: bool = False
+    """Whether the user's name is the id of the task of an earlier call of this loop."""
 
     @cached_property
     def earlier_task(self) -> EarlierTask | None:
@@ -111,12 +122,15 @@ class RequestedTraining:
         """
         ours = self.identity.fingerprint
         candidates = list(self._list_candidates())
+        misread = [task for task in candidates if task.may_be_misread]
+        if self.is_confirmed_loop and len(misread) == 1:  # nothing else has started from this call's weights
+            candidates.remove(misread[0])
+            candidates.append(self._compare_start(misread[0]._replace(is_confirmed=True)))
         decision = decide(ours, self.is_named, candidates)
         if decision.rule.action == "try both":
             candidates = [self._replay(task) if task in decision.tasks else task for task in candidates]
             decision = decide(ours, self.is_named, candidates)
-        if decision.rule is not Rule.OTHER_WEIGHTS:  # which `reuse_task` asks, once this reading of the call is chosen
-            self.raise_question(decision)
+        self.raise_question(decision)
         return decision.tasks[0] if decision.tasks else None
 
     @property
@@ -127,26 +141,31 @@ class RequestedTraining:
     def raise_question(self, decision: Decision) -> None:
         """Raise `InvalidRequest` if the decision is to ask the user."""
         if decision.rule.action == "ask":
-            (task,) = decision.tasks
+            task = decision.tasks[0]
             question = QUESTIONS[decision.rule]
             seed = task.fingerprint.seed
             if decision.rule is Rule.NAME_TAKEN and self.has_adopted_seed and seed is not None:
                 question += OWN_DRAWS.format(seed=seed)
-            raise InvalidRequest(question.format(ours=self.name, theirs=task.note.name, task=task.task_id.hex()))
+            listed = " and ".join(describe_task(one.task_id, one.note.name, one.note.written) for one in decision.tasks)
+            raise InvalidRequest(
+                question.format(ours=self.name, theirs=task.note.name, task=task.task_id.hex(), all=listed)
+            )
 
     def _list_candidates(self) -> Iterator[EarlierTask]:
         """Yield the tasks that may be this training; if the user gave a name, all that it names and no other."""
         notes = read_named_notes(self.client, None)
         owners = read_named_notes(self.client, self.name) if self.is_named else notes
-        series = list_series(self.name) if self.is_series else set()
+        namesakes = self._list_namesakes(owners)
+        later_parts = list_later_parts(self.client)
         for task_id, note in notes.items():
             if task_id not in owners and note.name != self.name:
                 continue
             theirs = read_fingerprint(task_id)
-            if self.is_series and theirs.has_derived_seed and task_id not in series:
+            if self.is_series and theirs.has_derived_seed and task_id not in namesakes:
                 continue  # under another name, a seeded loop passes the same states
             verdict = self.identity.compare(task_id, note)
-            if verdict is Verdict.DIFFERENT and not self.is_named:
+            may_be_misread = task_id in namesakes and task_id not in later_parts and self._may_be_misread(task_id, note)
+            if verdict is Verdict.DIFFERENT and not self.is_named and not may_be_misread:
                 continue
             task = EarlierTask(
                 task_id,
@@ -154,11 +173,24 @@ class RequestedTraining:
                 fingerprint=theirs,
                 verdict=verdict,
                 is_alive=read_live_task(self.client, task_id) is not None,
+                may_be_misread=may_be_misread,
                 is_confirmed=self.name == f"0x{task_id.hex()}",
                 was_loaded_by_this_process=was_loaded_by_this_process(task_id),
             )
             if task_id in owners or is_same_training(self.identity.fingerprint, task):
                 yield self._compare_start(task)
+
+    def _list_namesakes(self, owners: Collection[bytes]) -> Collection[bytes]:
+        """Return the tasks that have the name which this call's task would have got."""
+        if self.is_named or self.is_confirmed_loop:
+            return owners
+        return list_series(self.name) | list_series(self.former_name or self.name)
+
+    def _may_be_misread(self, task_id: bytes, note: Note) -> bool:
+        if not self.identity.may_be_misread(task_id, note):
+            return False
+        task = read_live_task(self.client, task_id)
+        return task is not None and task.submitter == self.identity.account
 
     def _replay(self, task: EarlierTask) -> EarlierTask:
         verdict = self.identity.replay(task.task_id, task.note)
@@ -172,7 +204,7 @@ class RequestedTraining:
             return task._replace(begins_alike=True, has_same_start=True)
         begins_alike = self.identity.begins_as(task.task_id, task.note, self.request.start.base or b"")
         has_same_start = begins_alike and self.identity.draws_as(task.task_id)
-        if not has_same_start and task.fingerprint.weights != UNKNOWN:
+        if not has_same_start and task.fingerprint.may_hash_bytes:
             has_same_start = task.fingerprint.weights == self._start_bytes_digest
         return task._replace(begins_alike=begins_alike or has_same_start, has_same_start=has_same_start)
 

@@ -1,21 +1,18 @@
-"""What earlier calls of `solvent.train` left in `tasks_folder`, as today's records, whichever release wrote it.
+"""What earlier calls of `solvent.train` left in `tasks_folder`.
 
 A task's note and fingerprint are written before it is sent, so they also show the task of a call that crashed.
-
-0.2.0 stored no fingerprint. Up to 0.4.0, `Fingerprint.weights` was `digest_start_bytes`. Up to 0.6.0, a fingerprint had
-neither `Fingerprint.is_loop` nor anything about seeds. A missing key gets its field's default.
 """
 
 from __future__ import annotations
 
-import json
 import re
-from dataclasses import asdict, fields, replace
+import time
+from dataclasses import asdict, replace
 from pathlib import Path
 
 from solvent.client import Client
-from solvent.machine.atomic_files import write_atomically
-from solvent.ml.submitter.accounting.task_names import Note, list_former_names, read_notes
+from solvent.ml.submitter import migrations
+from solvent.ml.submitter.accounting.task_names import Note, list_former_names, read_notes, read_record
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, SINGLE_TASK, Fingerprint
 from solvent.runtime.codec import decode
@@ -23,29 +20,19 @@ from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec
 
 FINGERPRINT_FILE = "fingerprint.json"
-"""A file of its own next to the task's note, since 0.2.0 ignores a note with more fields."""
-STORED_KEYS = {field.name: field.name for field in fields(Fingerprint)} | {
-    "is_shuffled": "is_released",
-    "is_compiled_as_today": "is_after_0_5",
-    "has_derived_seed": "is_after_0_6",
-}
-"""The key of each field in that file. Keys never change."""
+"""The file next to a task's note. To change its keys, add a step to `migrations.FINGERPRINT`."""
 LOST = ("failed", "cancelled", "expired")
 """Statuses of tasks that must be submitted again."""
 
 
 def read_fingerprint(task_id: bytes) -> Fingerprint:
     """Return the fingerprint of a task; `NO_FINGERPRINT` if its file is missing or damaged."""
-    try:
-        stored = json.loads((tasks_folder() / task_id.hex() / FINGERPRINT_FILE).read_text(encoding="utf-8"))
-        return Fingerprint(**{name: stored[key] for name, key in STORED_KEYS.items() if key in stored})
-    except (OSError, ValueError, TypeError):
-        return NO_FINGERPRINT
+    path = tasks_folder() / task_id.hex() / FINGERPRINT_FILE
+    return read_record(path, Fingerprint, migrations.FINGERPRINT) or NO_FINGERPRINT
 
 
 def write_fingerprint(folder: Path, fingerprint: Fingerprint) -> None:
-    stored = {STORED_KEYS[name]: value for name, value in asdict(fingerprint).items()}
-    write_atomically(folder / FINGERPRINT_FILE, json.dumps(stored).encode())
+    migrations.FINGERPRINT.write(folder / FINGERPRINT_FILE, asdict(fingerprint))
 
 
 def read_chain_notes(client: Client) -> dict[bytes, Note]:
@@ -68,16 +55,38 @@ def read_named_notes(client: Client, name: str | None) -> dict[bytes, Note]:
     return named
 
 
+def find_owner_name(task_id: bytes, note: Note) -> str:
+    """Return the name that the training of a task owns, as in `read_named_notes`."""
+    return _name_after_run(task_id, replace(note, name=list_former_names().get(task_id, note.name))).name
+
+
 def list_series(name: str) -> set[bytes]:
     """Return the tasks of a loop of calls with one ``name``. Names are owned as in `read_named_notes`."""
     former_names = list_former_names()
     return {task_id for task_id, note in read_notes() if is_in_series(former_names.get(task_id, note.name), name)}
 
 
+def list_later_parts(client: Client) -> set[bytes]:
+    """Return the tasks that continue a training's first part, as ``mnist.2`` does with ``mnist.1``."""
+    notes = read_chain_notes(client)
+    first_parts = {(note.name[:-2], note.training) for note in notes.values() if note.name.endswith(".1")}
+    later_parts = set()
+    for task_id, note in notes.items():
+        run_name, _, number = note.name.rpartition(".")
+        if number != "1" and (run_name, note.training) in first_parts:
+            later_parts.add(task_id)
+    return later_parts
+
+
 def read_live_task(client: Client, task_id: bytes) -> Task | None:
     """Return a task on chain, if it has a result or may still get one."""
     task: Task | None = client.read(tasks.TASKS, task_id)
     return None if task is None or task.status in LOST else task
+
+
+def describe_task(task_id: bytes, name: str, sent: float) -> str:
+    """Describe a task for a user who has to recognise it. It was ``sent`` so many seconds after 1970."""
+    return f"{name!r} (task 0x{task_id.hex()} of {time.strftime('%Y-%m-%d %H:%M', time.localtime(sent))})"
 
 
 def decode_spec(note: Note) -> TaskSpec:

@@ -26,8 +26,8 @@ from typing import Any
 
 import msgspec
 
-from solvent.machine.atomic_files import write_atomically
 from solvent.ml.capture.frontends.trainers.stop_history import Evaluation, KeepPolicy, StopHistory
+from solvent.ml.submitter import migrations
 from solvent.ml.submitter.engine.collector import UNREAD_CHECKPOINTS
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.outputs.checkpoints import delete_checkpoint
@@ -38,7 +38,7 @@ from solvent.ml.submitter.train_call.model_origin import remember_deleted
 from solvent.terminal import print_line
 
 RECORDS_FILE = "stops.json"
-"""The file in a run's folder with the records of its stops."""
+"""The file in a run's folder with the records of its stops. To change them, add a step to `migrations.STOPS`."""
 OF_THE_MACHINE = re.compile(r"(^|[_/-])((run)?time|sec(onds?)?|ms|latency|throughput|speed|mem(ory)?)($|[_/-])")
 """Finds the names of metrics that differ between two evaluations of the same weights."""
 TOLERANCE = 1e-3
@@ -236,13 +236,14 @@ class KeptStates(StopHistory):
         return self._run.journal.rounds[round_number].ranking[0]
 
     def _save(self) -> None:
-        write_atomically(self._run.folder / RECORDS_FILE, json.dumps(msgspec.to_builtins(self._records)).encode())
+        migrations.STOPS.write(self._run.folder / RECORDS_FILE, {"records": msgspec.to_builtins(self._records)})
 
 
 def _read_records(folder: Path) -> dict[int, _Record]:
-    """Return a run's records. Without them, as in a run of 0.6.0, no stop is skipped."""
+    """Return a run's records. Without them, no stop is skipped."""
     try:
-        return msgspec.convert(json.loads((folder / RECORDS_FILE).read_bytes()), dict[int, _Record], str_keys=True)
+        stored = migrations.STOPS.read(folder / RECORDS_FILE)
+        return msgspec.convert(stored.get("records"), dict[int, _Record], str_keys=True)
     except (OSError, ValueError):
         return {}
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -19,7 +19,6 @@ from solvent.following import fetch_losses
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.capture.host.garbage import collect_earlier_trainings, collecting_only_new_objects
 from solvent.ml.capture.host.saved_objects import restoring_on_error
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.submitter.accounting.journal import EntryState
 from solvent.ml.submitter.engine.evidence import read_saved_losses
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
@@ -35,7 +34,6 @@ from solvent.ml.submitter.train_call.compilation import read_tried_format
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.local.call import TRAINED_LOCALLY, LocalCall
 from solvent.ml.submitter.train_call.local.parts import LocalParts
-from solvent.ml.submitter.train_call.reuse.earlier_releases.earlier_calls import continuing_earlier_release
 from solvent.ml.submitter.train_call.trainers.deleted_states import restore_state
 from solvent.ml.submitter.train_call.trainers.drawn_start import DrawnStart
 from solvent.ml.submitter.train_call.trainers.kept_states import KeptStates
@@ -155,13 +153,11 @@ class TrainerAdapter(Adapter):
         if not interrupted.has_candidates:
             return None
         # The run has its own batches and program. This recording only prepares the replay.
-        with compiling_as_0_5() if interrupted.has_earlier_release else nullcontext():
-            objects = self.describe()
+        objects = self.describe()
         position = interrupted.resume()
         if position is None:
+            self.question = interrupted.question
             return None
-        if position.earlier_faults is not None:
-            self.contexts.enter_context(continuing_earlier_release(position.earlier_faults))
         self._resumed_at = position
         return Resumed(position.run, objects)
 

@@ -1,4 +1,4 @@
-"""What release 0.5.0 paid for or certified stays valid, with a warning. New evaluations know their training."""
+"""What another release paid for is not paid again unasked. New evaluations know their training."""
 
 from __future__ import annotations
 
@@ -19,11 +19,12 @@ import solvent
 from solvent.certificates import InvalidCertificate, verify_folder
 from solvent.certificates.scores import name_statement, prove_score
 from solvent.ml.capture.evaluation.config import CannotEvaluate
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.runtime.errors import SolventError
 from tests.solvent.certificates.verifying import verify
 from tests.support.evaluations import terms_of
 from tests.support.notebook import Notebook
+from tests.support.releases import raise_compiler_version
 
 pytestmark = pytest.mark.extended
 TASK_FILE = """
@@ -50,24 +51,40 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebo
         yield opened
 
 
+def test_an_evaluation_of_another_version_is_found_or_asked_about(
+    notebook: Notebook, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def evaluate(rows: int, other: nn.Module | None = None, **options: str) -> solvent.Evaluation:
+        return solvent.evaluate(other or model, (features[:rows], labels[:rows]), **options, **terms_of(notebook))
+
+    model = nn.Linear(4, 3)
+    features = torch.randn(12, 4)
+    labels = torch.arange(12) % 3
+    unchanged = evaluate(8)
+    misread = evaluate(11)
+    raise_compiler_version(monkeypatch)
+    assert evaluate(8).task == unchanged.task
+    with pytest.raises(InvalidRequest, match=f"the name 0x{misread.task.hex()} returns") as question:
+        evaluate(12)
+    assert unchanged.task.hex() not in str(question.value)
+    confirmed = evaluate(12, name=f"0x{misread.task.hex()}")
+    assert (confirmed.task, confirmed.metrics) == (misread.task, misread.metrics)
+    with pytest.raises(InvalidRequest, match="is not a paid evaluation of this model"):
+        evaluate(12, nn.Linear(4, 5), name=f"0x{misread.task.hex()}")
+    assert len(notebook.tasks) == 2
+
+    assert evaluate(12, name="again").task == evaluate(12).task != misread.task
+    assert len(notebook.tasks) == 3
+
+
 @pytest.mark.thorough(except_cases=["True"])
 @pytest.mark.parametrize("has_loss", [True, False])
-def test_a_score_of_the_wrong_output_is_found_and_doubted(has_loss: bool, notebook: Notebook, tmp_path: Path) -> None:
+def test_a_score_of_a_named_output_is_confirmed(has_loss: bool, notebook: Notebook, tmp_path: Path) -> None:
     file = tmp_path / "task.py"
     file.write_text(f"{TASK_FILE}\nHAS_LOSS = {has_loss}\n")
     names = runpy.run_path(str(file))
     model = names["build"]()
     data = names["DATA"]
-    with compiling_as_0_5():
-        wrong = solvent.evaluate(model, data, certify=tmp_path / "wrong", **terms_of(notebook))
-    with pytest.warns(UserWarning, match="may be wrong") as caught:
-        assert solvent.evaluate(model, data, **terms_of(notebook)).task == wrong.task
-    assert caught[0].filename == __file__
-    assert len(notebook.tasks) == 1
-    for options in ((), ("--spot-check", 12)):
-        document = verify(notebook.site, tmp_path / "wrong", "--task", file, *options)
-        assert (document["verdict"], "may be wrong" in " ".join(document["warnings"])) == ("verified", True)
-
     right = solvent.evaluate(model, data, output=1, certify=tmp_path / "right", **terms_of(notebook))
     assert right.rows["predicted"].tolist() == model(data["x"])[1].argmax(1).tolist()
     if not has_loss:
@@ -108,7 +125,7 @@ def test_a_table_is_arranged_like_the_one_that_trained_the_model(notebook: Noteb
     assert solvent.evaluate(model, frame[sorted(frame)], **terms_of(notebook)).task == first.task
 
 
-def test_only_what_release_0_5_paid_for_is_recalled_and_never_for_another_target(notebook: Notebook) -> None:
+def test_a_guessed_target_is_the_same_evaluation_as_the_named_one(notebook: Notebook) -> None:
     def evaluate(**options: str) -> solvent.Evaluation:
         return solvent.evaluate(model, data, **options, **terms_of(notebook))
 
@@ -117,25 +134,9 @@ def test_only_what_release_0_5_paid_for_is_recalled_and_never_for_another_target
     named = evaluate(target="label_b")
     with pytest.warns(UserWarning, match="ambiguous"):
         assert evaluate().task == named.task
-
-    model = nn.Linear(4, 3)
-    with compiling_as_0_5():
-        earlier = evaluate()
     with pytest.raises(CannotEvaluate, match="but the fields are"):
         evaluate(target="label_c")
-    assert evaluate(target="label_a").task != earlier.task
-
-
-def test_a_score_is_checked_although_another_cannot_be_described(notebook: Notebook, tmp_path: Path) -> None:
-    file = tmp_path / "task.py"
-    file.write_text(f"{TASK_FILE}\nHAS_LOSS = False\n")
-    names = runpy.run_path(str(file))
-    model = names["build"]()
-    with compiling_as_0_5():
-        for data in (names["DATA"], names["DATA"] | {"x": torch.randn(12, 4)}):
-            solvent.evaluate(model, data, certify=tmp_path / "both", **terms_of(notebook))
-    document = verify(notebook.site, tmp_path / "both", "--task", file)
-    assert (document["verdict"], "may be wrong" in " ".join(document["warnings"])) == ("unconfirmed", True)
+    assert evaluate(target="label_a").task != named.task
 
 
 MERGING = """
@@ -195,30 +196,10 @@ REFUSED = {
 
 @pytest.mark.thorough(except_cases=["is uint8"])
 @pytest.mark.parametrize("reason", REFUSED)
-def test_what_is_refused_today_is_found_and_doubted(reason: str, notebook: Notebook, tmp_path: Path) -> None:
-    def evaluate(**options: Path) -> solvent.Evaluation:
-        names = runpy.run_path(str(file))
-        return solvent.evaluate(names["build"](), names["DATA"], **options, **terms_of(notebook))
-
+def test_a_score_that_would_be_wrong_is_refused(reason: str, notebook: Notebook, tmp_path: Path) -> None:
     file = tmp_path / "task.py"
     file.write_text(f"import torch\ntorch.manual_seed(0)\n{REFUSED[reason]}")
+    names = runpy.run_path(str(file))
     with pytest.raises(SolventError, match=reason):
-        evaluate()
-    with compiling_as_0_5():
-        earlier = evaluate(certify=tmp_path / "earlier")
-    with pytest.warns(UserWarning, match=f"may be wrong.*{reason}"):
-        assert evaluate().task == earlier.task
-    assert len(notebook.tasks) == 1
-    document = verify(notebook.site, tmp_path / "earlier", "--task", file)
-    assert (document["verdict"], "may be wrong" in " ".join(document["warnings"])) == ("verified", True)
-
-
-def test_a_score_of_a_misread_table_is_found_and_doubted(notebook: Notebook, tmp_path: Path) -> None:
-    table = tmp_path / "table.csv"
-    table.write_text("label,a,b,\n" + "0,1.5,1\n1,2.5,0\n" * 5)
-    model = nn.Linear(2, 2)
-    with compiling_as_0_5():
-        wrong = solvent.evaluate(model, table, **terms_of(notebook))
-    with pytest.warns(UserWarning, match="may be wrong.*without their names"):
-        assert solvent.evaluate(model, table, **terms_of(notebook)).task == wrong.task
-    assert len(notebook.tasks) == 1
+        solvent.evaluate(names["build"](), names["DATA"], **terms_of(notebook))
+    assert not notebook.tasks

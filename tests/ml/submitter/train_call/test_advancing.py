@@ -23,7 +23,6 @@ from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.accounting.task_names import read_note, write_note
 from solvent.ml.submitter.errors import InvalidRequest, NothingTrained, TrainingDiffers
 from solvent.ml.submitter.tasks.results import Trained
-from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call.model_origin import remember_result
 from solvent.ml.submitter.train_call.optimizer_state import (
     digest_optimizer_roots,
@@ -32,7 +31,6 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
-from solvent.ml.submitter.train_call.reuse.stored_tasks import FINGERPRINT_FILE
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.local import run_locally
@@ -275,33 +273,6 @@ def test_later_rounds_take_the_order_of_a_loaders_own_generator(size: int, noteb
     solvent.train(model, LOSS, optimizer, ours, epochs=1, advance=True, **notebook.terms)
     list(theirs)
     torch.testing.assert_close(list(ours), list(theirs))
-
-
-def pad_rows(rows: list[Any]) -> tuple[Tensor, Tensor]:
-    x, y = zip(*sorted(rows, key=lambda row: -len(row[0])), strict=True)
-    return nn.utils.rnn.pad_sequence(list(x), batch_first=True), torch.stack(y)
-
-
-@pytest.mark.thorough(except_cases=["True-named"])
-@pytest.mark.parametrize("name", [None, "named"])
-@pytest.mark.parametrize("is_padded", [False, True])
-def test_a_loader_that_a_release_has_shuffled_is_not_paid_again(
-    is_padded: bool, name: str | None, notebook: Notebook, capsys: pytest.CaptureFixture[str]
-) -> None:
-    rows = [(x[: 3 + at % 4 if is_padded else 6], y) for at, (x, y) in enumerate(zip(X, Y, strict=True))]
-    loader = DataLoader(rows, 4, collate_fn=pad_rows if is_padded else None)  # type: ignore[arg-type,var-annotated]
-    padded = nn.utils.rnn.pad_sequence([x for x, _ in rows], batch_first=True)
-
-    def train(data: Any, **more: Any) -> Tensor:
-        model = build()
-        more = {"epochs": 1, "batch_size": 4, "name": name} | notebook.terms | more
-        return solvent.train(model, LOSS, optim.Adam(model.parameters()), data, **more)[0].weight
-
-    paid = train(TensorDataset(padded, Y))  # which is what 0.2.0 made of the loader
-    (tasks_folder() / next(iter(notebook.tasks)).hex() / FINGERPRINT_FILE).unlink()
-    assert all(torch.equal(train(loader), paid) for _ in range(2))
-    assert (len(notebook.tasks), capsys.readouterr().out.count("Release 0.2.0 submitted")) == (1, 2)
-    assert not torch.equal(train(loader, name="in order"), paid)
 
 
 def test_a_restart_with_other_random_frozen_weights_loads_the_result(notebook: Notebook) -> None:

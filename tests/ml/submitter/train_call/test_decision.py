@@ -22,6 +22,7 @@ PAID = EarlierTask(b"task", LOADED, True, True, SEEDED, Verdict.SAME, is_alive=T
 REDRAWN = PAID._replace(has_same_start=False)
 UPLOADED = REDRAWN._replace(begins_alike=False)
 UNKNOWN = PAID._replace(verdict=Verdict.UNKNOWN)
+MISREAD = PAID._replace(verdict=Verdict.DIFFERENT, may_be_misread=True)
 CASES: dict[str, tuple[Rule, dict[str, Any], bool, EarlierTask]] = {
     "the same script": (Rule.REPEATED, {}, False, PAID),
     "no seed": (Rule.REPEATED, {"seed": None}, False, PAID),
@@ -35,6 +36,11 @@ CASES: dict[str, tuple[Rule, dict[str, Any], bool, EarlierTask]] = {
     "another compiler": (Rule.OTHER_COMPILER, {}, False, UNKNOWN),
     "a replay without a verdict": (Rule.UNDECIDED, {}, False, UNKNOWN._replace(was_replayed=True)),
     "the task's id": (Rule.REPEATED, {}, True, UNKNOWN._replace(was_replayed=True, is_confirmed=True)),
+    "another version": (Rule.OTHER_VERSION, {}, False, MISREAD),
+    "another version under the name": (Rule.OTHER_VERSION, {}, True, MISREAD),
+    "another version with other draws": (Rule.OTHER_VERSION, {}, False, REDRAWN._replace(may_be_misread=True)),
+    "another version with another seed": (Rule.UNPAID, {"seed": 2}, False, MISREAD),
+    "another version's id": (Rule.REPEATED, {}, True, MISREAD._replace(is_confirmed=True)),
     "other data under the name": (Rule.NAME_TAKEN, {}, True, PAID._replace(verdict=Verdict.DIFFERENT)),
     "other data": (Rule.UNPAID, {}, False, PAID._replace(verdict=Verdict.DIFFERENT)),
     "another seed": (Rule.UNPAID, {"seed": 2}, False, PAID),

@@ -22,7 +22,7 @@ from solvent.ml.submitter.inputs.schedule_parts import resumes
 from solvent.ml.submitter.tasks.task_files import kept_bundle, tasks_folder
 from solvent.ml.submitter.train_call import plain_adapter, user_objects
 from solvent.ml.submitter.train_call.reuse import fingerprint
-from solvent.ml.submitter.train_call.reuse.earlier_releases.request_text import describe_terms
+from solvent.ml.submitter.train_call.reuse.request_text import describe_terms
 from solvent.ml.submitter.train_call.reuse.stored_tasks import FINGERPRINT_FILE, decode_spec, read_fingerprint
 from tests.support.node import running_node
 from tests.support.releases import LaterRequest, change_compiler
@@ -194,14 +194,15 @@ def test_other_weights_are_never_silently_ignored(
 
 
 @pytest.mark.extended
-def test_without_a_fingerprint_the_programs_decide(submit: Submit, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_a_fingerprint_the_programs_can_only_show_the_same_training(
+    submit: Submit, monkeypatch: pytest.MonkeyPatch
+) -> None:
     first = submit()
     forget_fingerprint(first)
     change_compiler(monkeypatch)
-    others = [submit(Notebook(between=lambda x: 9 * x)), submit(Notebook(gamma=0.91)), submit(request=Request(seed=3))]
-    assert first not in others
-    with pytest.raises(InvalidRequest, match="may or may not be"):
-        submit(Notebook(optimizer=lambda weights: optim.Adam(weights, eps=1e-7)))
+    for changed in (Notebook(gamma=0.91), Notebook(optimizer=lambda weights: optim.Adam(weights, eps=1e-7))):
+        with pytest.raises(InvalidRequest, match="may or may not be"):
+            submit(changed)
     assert submit(request=LaterRequest()) == first
 
 
@@ -216,7 +217,7 @@ def test_an_ambiguous_call_is_not_paid_until_the_user_decides(
     if is_long:
         monkeypatch.setattr(equivalence, "MAX_OPERATIONS", 0)
     (change_compiler if is_long else round_otherwise)(monkeypatch)
-    with pytest.raises(InvalidRequest, match=f"Nothing was paid: name='0x{first.hex()}' confirms"):
+    with pytest.raises(InvalidRequest, match=f"Nothing was paid: name='0x{first.hex()}' takes"):
         submit()
     assert submit(name=f"0x{first.hex()}") == first == submit()
     assert len(list_task_ids(payer)) == count

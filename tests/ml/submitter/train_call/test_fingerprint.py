@@ -9,5 +9,9 @@ from solvent.ml.submitter.train_call.reuse.fingerprint import COMPILER, TRACER, 
 
 @pytest.mark.parametrize("pattern", [*TRACER, *COMPILER])
 def test_each_source_pattern_matches_a_file(pattern: str) -> None:
-    """`digest_sources` skips a pattern without files, so changes to a moved module would go unnoticed."""
     assert digest_sources(pattern) != digest_sources()
+
+
+def test_a_moved_source_file_is_an_error() -> None:
+    with pytest.raises(FileNotFoundError, match="ml/capture/moved"):
+        digest_sources(*TRACER, "ml/capture/moved.py")

@@ -73,9 +73,8 @@ def paying_as_0_6() -> Iterator[None]:
         yield
     for path in tasks_folder().glob(f"*/{FINGERPRINT_FILE}"):
         stored = json.loads(path.read_text())
-        for name in ("is_after_0_6", "seed", "draws", "stream"):
-            del stored[name]
-        path.write_text(json.dumps(stored))
+        keys = ("settings", "operations", "weights", "tracer", "compiler", "compiled", "origin", "stops", "fresh")
+        path.write_text(json.dumps({key: stored[key] for key in keys} | {"is_released": False, "is_after_0_5": True}))
 
 
 @pytest.mark.parametrize("data", [(X, Y), RECORDED], ids=["shuffled", "recorded"])
@@ -262,16 +261,21 @@ def test_a_seeded_loop_trains_again_under_a_new_name_and_finds_its_own_tasks(not
     assert first == third != second == fourth
 
 
-def test_a_task_of_0_6_is_found_by_its_start_also_under_a_borrowed_seed(
+def test_a_task_of_0_6_is_found_by_its_start_and_asked_about_under_a_borrowed_seed(
     notebook: Notebook, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def script() -> list[str]:
-        return [train(notebook, build(seed), RECORDED, steps=seed) for seed in (2, 3)]
+    drawn = DataLoader(TensorDataset(X, Y), 4, sampler=torch.utils.data.WeightedRandomSampler([1.0] * 16, 12))
+
+    def script(name: str | None = None) -> list[str]:
+        return [train(notebook, build(2), drawn, steps=2), train(notebook, build(3), drawn, name=name)]
 
     with paying_as_0_6():
         paid = script()
-    assert script() == script() == paid
-    assert capsys.readouterr().out.count("An earlier release gave it a random seed") == 4
+    _, borrowed = (f"0x{task_id.hex()}" for task_id in notebook.tasks)
+    with pytest.raises(InvalidRequest, match=f"name='{borrowed}' takes"):
+        script()
+    assert script(borrowed) == script() == paid
+    assert capsys.readouterr().out.count("It was trained with a random seed") == 5
     assert len(notebook.tasks) == 2
 
     longer = train(notebook, build(3), RECORDED, steps=4)

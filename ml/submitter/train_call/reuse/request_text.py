@@ -1,4 +1,4 @@
-"""A `Request` as the text that identifies a training: its ``repr`` in release 0.2.0, plus later fields that are set.
+"""A `Request` as the text that identifies a training: a fixed template, plus any other fields that are set.
 
 Stored digests rest on this text. Never change it, or scripts that have paid will pay again.
 """
@@ -19,7 +19,6 @@ REQUEST_TEXT = (
     "verifiers={verifiers!r}, price_limit={price_limit!r}, training_blocks={training_blocks!r}, seed={seed!r}, "
     "readers={readers!r})"
 )
-"""``repr(Request)`` of 0.2.0."""
 REQUEST_DEFAULTS = {
     "folder": "",
     "data_urls": (),
@@ -38,7 +37,7 @@ REQUEST_DEFAULTS = {
     "seed": None,
     "readers": (),
 }
-"""The fields of that release's `Request`, and their defaults."""
+"""The fields of the template, and what it says for one that is at its default."""
 
 
 def describe_terms(request: Request) -> str:

@@ -1,0 +1,11 @@
+"""The version of the way in which a user's code becomes a task. Fingerprints and journals record it.
+
+Within one version, a call that differs from a paid task is another training. Across versions that proves nothing, so
+the call asks before it pays.
+"""
+
+CURRENT = 3
+"""Raise this if a change of the compiler, of reading data, or of a default gives the same script other samples,
+programs, steps, stops or terms."""
+UNKNOWN = 0
+"""The version of a task that has no record of it."""
