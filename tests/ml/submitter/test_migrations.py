@@ -29,9 +29,9 @@ from solvent.ml.submitter.accounting.task_names import NOTE_FILE, read_note, rea
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, JournalUnreadable, NewerFormat
 from solvent.ml.submitter.matching.worker_snapshot import SNAPSHOT_FILE, read_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.plan import Plan, Single
-from tests.support.archives import extract_tar
 from solvent.ml.submitter.request import Request
 from solvent.ml.workloads.shards import Shards
+from tests.support.archives import extract_tar
 
 DATA = Path(__file__).resolve().parents[2] / "compat" / "data"
 HOMES = sorted(DATA.glob("*/home.tar.xz"))
