@@ -131,7 +131,6 @@ ROOMS: dict[str, tuple[str, ...]] = {
         "adversaries",
     ),
     "ml/capture": (
-        "release_0_5.py",
         "host",
         "graph",
         "init",

@@ -27,7 +27,6 @@ from solvent.ml.capture.host.child_process import (
     ask_parent,
     fail,
     may_compare,
-    report_fault,
     report_to_parent,
     warn,
     warn_parent,
@@ -35,7 +34,6 @@ from solvent.ml.capture.host.child_process import (
 from solvent.ml.capture.host.source_lines import describe_error
 from solvent.ml.capture.host.threads import using_threads
 from solvent.ml.capture.init.provenance import forget_origins
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers
 from solvent.ml.patching import assigning
 from solvent.ml.progress import reporting
@@ -54,7 +52,6 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
     shards: int = 1,
     figures: Mapping[str, Any] | None = None,
     on_warning: Callable[[str], None] | None = None,
-    is_released: bool = False,
     as_script: bool = False,
     for_verification: bool = False,
     caches_weights: bool = False,
@@ -63,7 +60,7 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
 
     ``shards`` is the number of shards that split each batch. ``figures`` override the file's hyperparameters
     (`solvent.ml.capture.frontends.overrides`). ``steps`` overrides its length, which a schedule may depend on. Warnings
-    go to ``on_warning``, or are logged. If it ``is_released``, a loader is read as release 0.2.0 did. With
+    go to ``on_warning``, or are logged. With
     ``as_script``, random initial weights are kept where `solvent.train` keeps them, and casts round them. With
     ``for_verification``, a trainer may stop early or pick its best checkpoint. ``caches_weights`` is that of
     `compile_task`. Raises `TaskFileError` or the errors of the capture.
@@ -82,9 +79,7 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
                 f"{path} defines its own loss, optimizer and data; these options apply only to .pt2 and .onnx archives"
             )
         else:
-            config = from_task_file(
-                path, on_warning, steps, batch_size, constants, is_released, for_verification, as_script
-            )
+            config = from_task_file(path, on_warning, steps, batch_size, constants, for_verification, as_script)
         if as_script:
             forget_origins()
             wrappers.close()  # a script's model is saved and loaded again in its own dtypes
@@ -130,8 +125,6 @@ def _parse_arguments() -> argparse.Namespace:
     parser.add_argument(
         "--report-progress", action="store_true", help="report progress to the parent process on stderr"
     )
-    parser.add_argument("--released", action="store_true", help="shuffle a loader's samples, as release 0.2.0 did")
-    parser.add_argument("--as-0-5", action="store_true", help="compile as release 0.5.0 did, and list its faults")
     parser.add_argument("--as-script", action="store_true", help="keep the initial weights that a script would have")
     parser.add_argument("--for-verification", action="store_true", help="accept a trainer that picks its result")
     parser.add_argument("--cache-weights", action="store_true", help="write large weights into the cache of weights")
@@ -159,7 +152,6 @@ def main() -> None:
                 from solvent.ml.capture.host.folder_guard import guarding  # it loads the verifier
 
                 stack.enter_context(guarding(arguments.guard, allows_harmless=True))
-            faults = stack.enter_context(compiling_as_0_5()) if arguments.as_0_5 else []
             capture_file(
                 arguments.file,
                 arguments.folder,
@@ -168,13 +160,10 @@ def main() -> None:
                 arguments.shards,
                 figures,
                 warn_parent,
-                arguments.released,
                 arguments.as_script,
                 arguments.for_verification,
                 arguments.cache_weights,
             )
-        for fault in faults:
-            report_fault(fault)
     except SolventError as error:
         fail(str(error))
     except SystemExit as error:

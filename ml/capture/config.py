@@ -109,8 +109,6 @@ class TrainingConfig:
     """The file with the user's code. While it is unchanged, the comparison with PyTorch is not repeated."""
     processor: Any = None
     """The tokenizer or processor that made the samples. The task fixes the files of its ``save_pretrained``."""
-    rearrange: Callable[[], TrainingConfig] | None = None
-    """If there is an ``arrangement``: returns this training with the same recording arranged again."""
     loop_name: str = ""
     """The call of a library's trainer that the training replaces, such as ``trainer.train()``."""
     fix_numbers: Callable[[TrainingConfig, SolventError], TrainingConfig] | None = None

@@ -24,16 +24,15 @@ from solvent.ml.samples.torch_data import has_fixed_samples, is_plain_shuffle
 from solvent.ml.training.datasets.errors import DataMalformed
 
 
-def find_loader(data: Any, batch_size: int | None, usual_size: int, reads_all: bool = True) -> DataLoader[Any] | None:
+def find_loader(data: Any, batch_size: int | None, usual_size: int) -> DataLoader[Any] | None:
     """Return the loader to record, or None if ``data`` are fixed samples that a task may shuffle itself.
 
     ``batch_size`` replaces a loader's own. A dataset gets a loader of that size, or else of ``usual_size``.
-    Unless it ``reads_all`` samples, it decides by a few, as release 0.5.0 did.
     """
 
     def is_fixed() -> bool:
         size = batch_size or (data.batch_size if isinstance(data, DataLoader) else None)
-        return has_fixed_samples(data) and (not reads_all or is_every_row_fixed(data, size or usual_size))
+        return has_fixed_samples(data) and is_every_row_fixed(data, size or usual_size)
 
     if not isinstance(data, DataLoader | TorchDataset):
         return None

@@ -16,8 +16,8 @@ from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.samples import hugging_face, tables
 from solvent.ml.samples.hugging_face import is_hugging_face, is_stored
+from solvent.ml.samples.padded_splits import pad_splits
 from solvent.ml.samples.paths import load_pair, load_path
-from solvent.ml.samples.released_loaders import as_released
 from solvent.ml.samples.sample_fields import PASS_BATCHES, as_array, build_fields, field_names
 from solvent.ml.samples.torch_data import has_fixed_samples, read_samples
 from solvent.ml.training.datasets.data import DataMalformed, Dataset
@@ -51,7 +51,7 @@ def load_data(source: Any, beside: Path, target: str | None = None) -> tuple[Dat
         held_out = None if test is None else tables.frame_columns(test, target)
         return require_same_fields(*tables.build_splits(tables.frame_columns(train, target), held_out, target))
     if isinstance(test, DataLoader) and test.collate_fn is not default_collate and not has_fixed_samples(test):
-        train, test = as_released(train, test)  # the held-out samples may be padded to several lengths
+        train, test = pad_splits(train, test)  # the held-out samples may be padded to several lengths
     lacks_test = test is None or (isinstance(test, Mapping) and not test)
     return require_same_fields(as_dataset(train), None if lacks_test else as_dataset(test))
 

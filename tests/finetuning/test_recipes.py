@@ -12,7 +12,6 @@ import torch
 import transformers
 
 from solvent.ml.capture.frontends.trainers import find_loop
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from tests.finetuning import tiny
 from tests.finetuning.comparisons import assert_certified_as_trained
 from tests.finetuning.trl_trainers import NO_DROPOUT, SETTINGS, build_trl
@@ -141,13 +140,6 @@ def test_experts_train_although_an_epochs_last_update_has_one_short_batch(notebo
 
 
 @pytest.mark.thorough
-def test_experts_keep_the_samples_of_earlier_releases_if_training_ends_before_such_an_update() -> None:
+def test_experts_get_no_further_field_if_training_ends_before_such_an_update() -> None:
     config = find_loop(build_experts(rows=12, max_steps=1)).record()
     assert config.train.fields.keys() == {"input_ids", "attention_mask", "labels", "num_items_in_batch"}
-
-
-@pytest.mark.thorough
-def test_a_short_batch_of_experts_is_filled_as_before_to_find_what_0_5_paid_for() -> None:
-    with compiling_as_0_5():
-        config = find_loop(build_experts(rows=7, num_train_epochs=1)).record()
-    assert config.arrangement.inexact == {0}

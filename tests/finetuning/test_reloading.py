@@ -23,7 +23,6 @@ from solvent.formats.model_format import ALTERED_MODEL
 from solvent.ml.capture.init.lazy_weights import find_stored
 from solvent.ml.capture.model_folder import reloading
 from solvent.ml.capture.model_folder.reloading import check_reloading
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.user_step.wrappers import disabling_wrappers
 from tests.finetuning import tiny
 from tests.finetuning.model_folders import fix
@@ -178,8 +177,6 @@ def test_a_hook_is_unmarked_if_it_only_makes_an_output_require_gradients() -> No
     model = adapt(load_llama())
     model.get_input_embeddings().register_forward_hook(require_gradient)
     assert check(model) == ""
-    with compiling_as_0_5():
-        assert "embed_tokens has a hook" in check(model)
     model.get_input_embeddings().register_forward_hook(also_scale)
     assert "embed_tokens has a hook" in check(model)
 

@@ -35,7 +35,6 @@ from solvent.ml.capture.batches.probe import BatchLoss, Probe, probing
 from solvent.ml.capture.batches.sequence_bounds import drop_bounds, has_bounds, without_bounds
 from solvent.ml.capture.batches.trials import Finding, build_trials, run_trial
 from solvent.ml.capture.graph.builder import Shape
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recording
 from solvent.ml.training.datasets.data import Dataset
@@ -94,7 +93,7 @@ def arrange(
     needs_probe = may_pack or not has_one_shape
     checking = probing(recording, model, loss, optimizer) if needs_probe else nullcontext()
     with stage("arranging the batches"), checking as probe:
-        generic = probe.with_generic_weights() if probe and not Quirk.PROBES_PRESENT_WEIGHTS.applies else probe
+        generic = probe.with_generic_weights() if probe else None
         packed = _pack(recording, generic, held_out, int8) if may_pack and generic else None
         arranged = packed or pad(recording, shapes, generic, may_weigh)
         return _note_outliers(replace(arranged, loss=loss), model)
@@ -183,8 +182,6 @@ def _pack(recording: Recording, probe: Probe, held_out: Sequence[Fields], int8: 
 
 
 def _run_trials(probe: Probe, trials: Mapping[int, Trial]) -> dict[int, Finding]:
-    if Quirk.NO_TRIALS.applies:
-        return {}
     return {number: run_trial(probe, trial) for number, trial in trials.items()}
 
 

@@ -20,7 +20,6 @@ from solvent.ml.capture.batches.padding import Padding, choose_padding, observe_
 from solvent.ml.capture.batches.partial_batches import Filling, borrow_rows, choose_filling, should_ignore_borrowed
 from solvent.ml.capture.batches.probe import Probe
 from solvent.ml.capture.graph.builder import Shape
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.samples.recording import Recording
 
 Form = TypeVar("Form")
@@ -134,7 +133,7 @@ def list_steps(recording: Recording, plan: PaddingPlan, probe: Probe | None) -> 
                 steps = filling.apply(fields, size)
                 changes.filled.append(number)
             else:
-                if probe and not changes.borrowed and not Quirk.KEEPS_BORROWED_LABELS.applies:
+                if probe and not changes.borrowed:
                     ignores_borrowed = should_ignore_borrowed(padding.apply(fields), padding.apply(latest_full), probe)
                 steps = [(1.0, partial(_borrow, padding, fields, latest_full, ignores_borrowed))]
                 changes.borrowed.append(number)

@@ -17,7 +17,6 @@ from solvent.ml.capture.batches.packing import MASK
 from solvent.ml.capture.batches.padding import is_labels
 from solvent.ml.capture.batches.probe import Probe, StepSample, add_outcomes, agree
 from solvent.ml.capture.batches.short_batches import LARGE_MODEL
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.user_step.objective import IGNORED
 
 PROBED_ROWS = 4
@@ -106,7 +105,7 @@ def _list_fillings(short: Fields, size: int) -> Iterator[Filling]:
             yield Filling(is_sum=False, blocks=blocks)
             yield Filling(is_sum=True, blocks=blocks)
     has_token_labels = MASK in short and "labels" in short and short["labels"].shape == short[MASK].shape
-    if has_token_labels and not Quirk.NO_MASKED_FILLING.applies:
+    if has_token_labels:
         yield Filling(is_ignored=True, is_masked=True)
 
 

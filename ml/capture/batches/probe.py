@@ -25,7 +25,6 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from solvent.ml.capture.batches.arrangement import Fields, Trial
 from solvent.ml.capture.batches.thresholds import CLIPS, COMPARISONS, MirroredThresholds
 from solvent.ml.capture.init.lazy_weights import ROUNDING
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.user_step.devices import on_cpu
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.eager_step import suppressing_output
@@ -175,7 +174,7 @@ class Probe:
     ) -> StepSample:
         trained = self.trained
         try:
-            with nullcontext() if Quirk.PROBES_SHARE_STATE.applies else _repeatable(self.model, self.written_buffers):
+            with _repeatable(self.model, self.written_buffers):
                 with torch.enable_grad(), draws, thresholds or nullcontext():
                     loss = self.loss(self.model, self.recording.as_given(fields)).reshape(())
                 gradients = torch.autograd.grad(loss, trained, allow_unused=True)

@@ -78,8 +78,6 @@ class Choice:
     """Names the pair, if there are others."""
     doubt: str = ""
     """A warning: the model's own loss does not confirm the pair."""
-    correction: str = ""
-    """How it differs from `guess_by_convention`."""
     ambiguity: str = ""
     """A warning: other pairs fit too, and only the convention has decided."""
 
@@ -99,7 +97,7 @@ class _Pair:
 
 
 def guess_by_convention(model: nn.Module, rows: Rows) -> Choice:
-    """Take ``logits`` or the first output, and a field with a target's name or the last. Release 0.5.0 always did."""
+    """Take ``logits`` or the first output, and a field with a target's name or the last."""
     if is_causal(model) and TOKEN_IDS in rows.data.fields:
         rows = with_next_tokens(rows)
     fields = rows.data.fields
@@ -152,11 +150,8 @@ def choose(model: nn.Module, rows: Rows, wishes: Wishes) -> Choice:
     if is_shifted and pair.target != NEXT_TOKENS:
         choice = replace(choice, rows=with_next_tokens(rows, pair.target), target=NEXT_TOKENS)
     if choice.target == guess.target and (is_shifted or pair.target == guess.target) and probe.is_default(pair):
-        # Programs that were right keep their bytes, and are found again.
+        # The conventional pair has one program, however it was chosen.
         choice = replace(choice, rows=ignoring_padding(guess.rows, guess.target), output=None)
-    else:
-        shift = "the next position of " * is_shifted
-        choice = replace(choice, correction=f"the right pair is the output {pair.output} and {shift}{pair.target}")
 
     if own_loss is not None and reading is None:
         owner = "model" if wishes.loss is None else "training"
@@ -202,14 +197,6 @@ def _list_targets(model: nn.Module, data: Dataset, wanted: str | None) -> tuple[
 def _prefer_labels(fields: list[str]) -> list[str]:
     """Return the fields that are named like labels, or else all. Beside those, another one may be an input."""
     return [name for name in fields if name in TARGETS or LABEL_NAME.fullmatch(name)] or fields
-
-
-def contradicts(choice: Choice, wanted: str | None) -> bool:
-    """Return whether a choice has another target than the one that the user named."""
-    data = choice.rows.data
-    if wanted in (None, choice.target) or data.columns.target or (wanted, choice.target) == (LABELS, NEXT_TOKENS):
-        return False
-    return wanted in data.fields or _is_misnamed(data, wanted)
 
 
 def _is_misnamed(data: Dataset, wanted: str | None) -> bool:

@@ -10,11 +10,9 @@ from solvent.ml.capture.evaluation.rows import Rows
 from solvent.ml.samples.tables import UNNAMED
 from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, Dataset
 
-REARRANGED = "its columns or classes must be matched to the training's by name, not by position"
 
-
-def arrange_like(rows: Rows) -> tuple[Rows, str]:
-    """Return the rows in the order of their training, and `REARRANGED` if reading them by position may differ.
+def arrange_like(rows: Rows) -> Rows:
+    """Return the rows in the order of their training.
 
     :raises DataMalformed: if they lack one of its columns, or have a class that it lacks.
     """
@@ -24,9 +22,7 @@ def arrange_like(rows: Rows) -> tuple[Rows, str]:
         data = _order_fields(_number_classes(_order_features(data, training), training), training)
     if len(data.columns.features) > 1 and (training is None or not _has_names(training, data.columns)):
         data = replace(data, note=f"{data.note}; the features are taken in their order: {_list(data.columns.features)}")
-    # The target of a table may be another column than its last.
-    is_changed = training is not None and (data is not rows.data or bool(training.target))
-    return replace(rows, data=data), REARRANGED if is_changed else ""
+    return replace(rows, data=data)
 
 
 def describe_renamed(rows: Rows) -> str:

@@ -6,7 +6,7 @@ The fields get fixed names and a fixed order, so that the same rows have the sam
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,10 +16,10 @@ import numpy as np
 from torch import nn
 
 from solvent.certificates.texts import Text
-from solvent.formats.evaluation_format import CLASSIFICATION, COLUMNS, MAX_CELLS, MIN_STEPS, REGRESSION, TOKENS
+from solvent.formats.evaluation_format import COLUMNS, MAX_CELLS, MIN_STEPS, REGRESSION, TOKENS
 from solvent.ml.capture.evaluation.binding import NO_OUTPUTS, bind, list_outputs, try_model
 from solvent.ml.capture.evaluation.binding import CannotEvaluate as CannotEvaluate
-from solvent.ml.capture.evaluation.choice import Choice, Wishes, choose, contradicts, guess_by_convention
+from solvent.ml.capture.evaluation.choice import Choice, Wishes, choose
 from solvent.ml.capture.evaluation.column_order import arrange_like, describe_renamed
 from solvent.ml.capture.evaluation.own_evaluation import (
     BoundModel,
@@ -28,11 +28,10 @@ from solvent.ml.capture.evaluation.own_evaluation import (
     refuse_unscaled_bytes,
 )
 from solvent.ml.capture.evaluation.rows import Rows, read_rows
-from solvent.ml.capture.evaluation.targets import choose_scorer, fit_targets, has_one_label
+from solvent.ml.capture.evaluation.targets import choose_scorer, fit_targets
 from solvent.ml.capture.graph.builder import Shape
 from solvent.ml.capture.host.saved_objects import restoring_on_error
 from solvent.ml.capture.model_folder.companions import find_processor
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.stages.prepare import as_traceable
 from solvent.ml.capture.user_step.modes import keeping_modes
 from solvent.ml.capture.user_step.objective import Loss, Objective, Preprocess, find_logits
@@ -40,7 +39,6 @@ from solvent.ml.capture.user_step.wrappers import FoundWrappers, unwrap
 from solvent.ml.capture.validate.mode_switches import find_changed_in_eval
 from solvent.ml.capture.validate.model_checks import validate_built
 from solvent.ml.progress import stage
-from solvent.ml.samples.misreadings import noting_misreadings
 from solvent.ml.training.datasets.data import ColumnNames
 from solvent.runtime.errors import SolventError
 from solvent.user_warnings import warn_user
@@ -82,10 +80,6 @@ class EvaluationConfig:
     """Says what is scored, if there was a choice, and which fields are dropped."""
     doubt: str = ""
     """A warning about the score."""
-    correction: str = ""
-    """Why release 0.5.0 may have scored something else."""
-    ignores_target: bool = False
-    """Whether it scores another field than the user's ``target``, as release 0.5.0 could."""
     field_names: Mapping[str, str] = field(default_factory=dict)
     """What each field of the user's data is called in the ``rows``; empty if they do not have it."""
     drafts: tuple[Text, ...] = ()
@@ -144,17 +138,14 @@ def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
     model = unwrap(model)
     _validate_arguments(model, data, scorer, batch_size, output)
 
-    def load() -> Rows:
+    wishes = Wishes(scorer, None if output is None else str(output), target, preprocess, loss)
+    try:
+        _validate_eval_mode(model)
         with stage("loading the data"):
             rows = read_rows(data, model, beside, target, is_split, training)
         if not len(rows):
             raise CannotEvaluate("the data has no rows")
-        return rows
-
-    wishes = Wishes(scorer, None if output is None else str(output), target, preprocess, loss)
-    bind_rows = _bind_by_convention if Quirk.SCORES_BY_CONVENTION.applies else _bind_checked
-    try:
-        config = _build_config(bind_rows(model, load, wishes), scorer, batch_size, processor)
+        config = _build_config(_bind(model, rows, wishes), scorer, batch_size, processor)
     except SolventError as error:
         if type(model).__module__.startswith("sentence_transformers."):
             error.args = (OF_SENTENCES.format(model=type(model).__name__, error=error),)
@@ -179,6 +170,14 @@ def _validate_arguments(model: Any, data: Any, scorer: Any, batch_size: Any, out
         raise CannotEvaluate(f"`output` is {output!r}; it must be the key or the index of one of the model's outputs")
 
 
+def _validate_eval_mode(model: nn.Module) -> None:
+    if changed := find_changed_in_eval(model):
+        raise CannotEvaluate(
+            f"eval() changes the tensor {changed}, as a layer does that merges its LoRA: load the weights yourself, "
+            "then call model.eval(), and evaluate that model without naming a task's weights"
+        )
+
+
 @dataclass(frozen=True)
 class _Binding:
     """A model with its rows, before a scorer is chosen. The remarks go into the `EvaluationConfig`."""
@@ -189,44 +188,21 @@ class _Binding:
     named_classes: int
     doubts: Sequence[str] = ()
     note: str = ""
-    correction: str = ""
-    ignores_target: bool = False
     guesses: Sequence[str] = ()
 
 
-def _bind_checked(model: nn.Module, load: Callable[[], Rows], wishes: Wishes) -> _Binding:
+def _bind(model: nn.Module, rows: Rows, wishes: Wishes) -> _Binding:
     """Choose the output and the target by the model's own loss, and refuse what would give a wrong score."""
-    if changed := find_changed_in_eval(model):
-        raise CannotEvaluate(
-            f"eval() changes the tensor {changed}, as a layer does that merges its LoRA: load the weights yourself, "
-            "then call model.eval(), and evaluate that model without naming a task's weights"
-        )
-    with noting_misreadings() as misreadings:
-        rows = load()
     renamed = describe_renamed(rows)
-    rows, rearrangement = arrange_like(rows)
-    correction = " ".join(dict.fromkeys(misreadings)).removesuffix(".") or rearrangement
+    rows = arrange_like(rows)
     with as_evaluated(model):
         bound, output_shape = _bind_choice(model, choose(model, rows, wishes), wishes.preprocess)
         refuse_unscaled_bytes(bound)
         refuse_unnamed_inputs(bound)
         doubts = list(list_doubts(bound, rows))
         note = DROPPED.format(", ".join(bound.dropped)) if bound.dropped else ""
-    if bound.choice.scorer == CLASSIFICATION and not wishes.scorer and has_one_label(model):
-        correction = "the model's own loss is that of a classification"
     guesses = [guess for guess in (bound.choice.ambiguity, renamed) if guess]
-    return _Binding(bound, output_shape, rows.data.named_classes, doubts, note, correction, guesses=guesses)
-
-
-def _bind_by_convention(model: nn.Module, load: Callable[[], Rows], wishes: Wishes) -> _Binding:
-    """Guess the output and the target, as release 0.5.0 did."""
-    if wishes.output is not None:
-        raise CannotEvaluate("release 0.5.0 took no `output`")
-    rows = load()
-    with as_evaluated(model):
-        bound, output_shape = _bind_choice(model, guess_by_convention(model, rows), wishes.preprocess)
-    ignores_target = contradicts(bound.choice, wishes.target)
-    return _Binding(bound, output_shape, rows.data.named_classes, ignores_target=ignores_target)
+    return _Binding(bound, output_shape, rows.data.named_classes, doubts, note, guesses)
 
 
 def _bind_choice(model: nn.Module, choice: Choice, preprocess: Preprocess | None) -> tuple[BoundModel, Shape]:
@@ -265,9 +241,7 @@ def _build_config(binding: _Binding, scorer: str | None, batch_size: int | None,
         output=choice.output,
         note=" ".join(filter(None, notes)),
         doubt=". Also, ".join(filter(None, [*binding.guesses, choice.doubt, *binding.doubts])),
-        correction=choice.correction or binding.correction,
         is_guessed=bool(binding.guesses),
-        ignores_target=binding.ignores_target,
         field_names={name: renamed.get(id(array), "") for name, array in choice.rows.data.fields.items()},
     )
 

@@ -25,7 +25,6 @@ from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.capture.batches.padding import conventional_padding
 from solvent.ml.capture.frontends.trainers.libraries.vision_language import SIZE_FIELDS
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.samples import hugging_face
 from solvent.ml.samples.paths import load_path
 from solvent.ml.samples.recording import seeded
@@ -156,7 +155,7 @@ def _load_test(
     load: Callable[[str | None], tuple[Dataset, Dataset]], target: str | None, training: ColumnNames | None
 ) -> Rows:
     """Load a source's test set, or else all its rows. A table's target is that of the training, wherever it stands."""
-    if target is None and training is not None and training.target and not Quirk.IGNORES_TRAINING_COLUMNS.applies:
+    if target is None and training is not None and training.target:
         train, test = _load_with_target(load, training.target)
     else:
         train, test = load(target)

@@ -12,7 +12,6 @@ from solvent.ml.capture.evaluation.binding import CannotEvaluate
 from solvent.ml.capture.evaluation.own_loss import MULTI_LABEL, SOFT_LABELS
 from solvent.ml.capture.evaluation.rows import Rows
 from solvent.ml.capture.graph.builder import Shape
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.user_step.objective import IGNORED
 from solvent.ml.samples.sample_fields import Array
 
@@ -42,7 +41,7 @@ def fit_targets(model: nn.Module, scorer: str, output_shape: Shape, rows: Rows, 
     """
     name, targets = next(reversed(rows.data.fields.items()))
     targets = _convert_targets(model, scorer, output_shape, targets)
-    if scorer == REGRESSION and name in rows.lengths and not Quirk.SCORES_PADDED_TARGETS.applies:
+    if scorer == REGRESSION and name in rows.lengths:
         raise CannotEvaluate(RAGGED_REGRESSION)
     if scorer == CLASSIFICATION and 0 < named_classes < _count_classes(output_shape):
         raise CannotEvaluate(

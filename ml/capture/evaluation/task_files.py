@@ -25,7 +25,6 @@ from solvent.ml.capture.frontends.task_file import split_objects
 from solvent.ml.capture.host.child_process import warn
 from solvent.ml.capture.host.source_lines import describe_error
 from solvent.ml.capture.init.provenance import noting_origins
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError, call_source, split_source
 from solvent.ml.training.datasets.data import ColumnNames
@@ -57,7 +56,7 @@ class EvaluationFile:
         overrides = {name: value for name, value in settings.items() if value is not None}
         source = {"beside": self.path.parent, "is_split": self.trains} if data is None else {}
         with _running(self.path):
-            if data is not None and not Quirk.IGNORES_TRAINING_COLUMNS.applies:
+            if data is not None:
                 overrides["training"] = self._read_names()
             return describe_evaluation(
                 self.model if model is None else model, data or self.data, **{**self.settings, **source, **overrides}

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
-from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -23,7 +22,6 @@ from solvent.ml.capture.config import (
     TrainingConfig,
     validate_sizes,
 )
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.user_step.eager import Training, as_tensors
 from solvent.ml.capture.user_step.objective import Preprocess, find_objective
 from solvent.ml.capture.user_step.wrappers import unwrap
@@ -58,7 +56,6 @@ class Recorded:
 
     def configure(self, trainer: Supervised | CustomStep, **settings: Any) -> TrainingConfig:
         """Return the training on these batches. ``settings`` are further fields of `TrainingConfig`."""
-        rearrange = partial(self.configure, trainer, **settings)
         fix_numbers = None
         originals = replace(self.given, loss=getattr(trainer, "loss", None))
         held_out = self._list_held_out()
@@ -89,7 +86,6 @@ class Recorded:
             steps=self.steps,
             batch_size=arranged.batch_size,
             arrangement=arranged,
-            rearrange=rearrange,
             given=originals,
             fix_numbers=fix_numbers,
             **settings,
@@ -109,7 +105,7 @@ def record_source(
     Raises `DataMalformed` or `TaskFileError`.
     """
     train, test = split_source(source)
-    loader = find_loader(train, batch_size, DEFAULT_BATCH_SIZE, reads_all=not Quirk.CHECKS_FEW_SAMPLES.applies)
+    loader = find_loader(train, batch_size, DEFAULT_BATCH_SIZE)
     if loader is None:
         return None
     validate_sizes(steps or 1, 1, 1)

@@ -18,7 +18,6 @@ from solvent.ml.capture.optim.schedules import choose_interval, count_epoch_step
 from solvent.ml.capture.user_step.objective import Loss
 from solvent.ml.progress import stage
 from solvent.ml.samples.doubts import list_doubts
-from solvent.ml.samples.released_loaders import as_released
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data, split_source
 from solvent.user_warnings import warn_user
 
@@ -41,14 +40,12 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     validation: Any = None,
     target: str | None = None,
     seed: int | None = None,
-    is_released: bool = False,
     **settings: Any,
 ) -> TrainingConfig:
     """Load the data, and return the `TrainingConfig` of a model, its loss and its optimizer.
 
     The arguments are those of `solvent.train`. ``settings`` are further fields of `TrainingConfig`. If the batches
-    are recorded, their random numbers follow from ``seed``, by default the one that PyTorch was last given. If the
-    training ``is_released``, nothing is recorded: a loader's samples are shuffled, as release 0.2.0 did.
+    are recorded, their random numbers follow from ``seed``, by default the one that PyTorch was last given.
 
     :raises TaskFileError: if the objects or settings are invalid.
     :raises DataMissing: if the data cannot be found.
@@ -69,26 +66,18 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     trainer = Supervised(model, loss, optimizer, () if scheduler is None else (scheduler,))
     returned = call_source(data)
     source = returned if validation is None else (returned, call_source(validation))
-    if is_released:
-        batch_size = batch_size or find_batch_size(source)
-        source = tuple(as_released(*split_source(source)))
-    else:
-        if seed is None:
-            seed = torch.initial_seed()
-        recorded = record_source(source, batch_size, steps, epochs, seed)
-        if recorded:
-            interval = choose_interval(schedule_interval, epochs or 0, recorded.steps, recorded.epoch)
-            return recorded.configure(trainer, interval=interval, **settings)
+    recorded = record_source(source, batch_size, steps, epochs, torch.initial_seed() if seed is None else seed)
+    if recorded:
+        interval = choose_interval(schedule_interval, epochs or 0, recorded.steps, recorded.epoch)
+        return recorded.configure(trainer, interval=interval, **settings)
     with stage("loading the data"):
         train, test = load_data(source, Path(), target)
-    if not is_released:
-        for doubt in list_doubts(data, returned, train, batch_size):
-            warn_user(doubt)
+    for doubt in list_doubts(data, returned, train, batch_size):
+        warn_user(doubt)
     batch_size = batch_size or find_batch_size(source) or min(DEFAULT_BATCH_SIZE, len(train))
     steps = steps or math.ceil((epochs or 0) * len(train) / batch_size)
     given = OriginalData(split_source(source)[0], epochs=epochs)
-    loader = None if is_released else given.data
-    steps_per_epoch = count_epoch_steps(loader, len(train), batch_size, schedule_interval, epochs)
+    steps_per_epoch = count_epoch_steps(given.data, len(train), batch_size, schedule_interval, epochs)
     return TrainingConfig(
         trainer=trainer,
         train=train,

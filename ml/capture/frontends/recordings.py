@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any
 
 import torch
@@ -29,7 +28,6 @@ def from_recording(
     :param settings: further fields of `TrainingConfig`, such as ``clip_norm`` and ``source_file``.
     :raises DataMalformed: if the batches cannot be brought to one shape.
     """
-    rearrange = partial(from_recording, recording, model, loss, optimizer, **settings)
     updates = recording.updates
     arranged = arrange(recording, model, loss, optimizer, int8=settings.get("matmul") == "int8")
     loss = without_cache(loss) if arranged.is_packed else loss
@@ -43,6 +41,5 @@ def from_recording(
         learning_rates=[update.rates for update in updates] if updates[0].rates else None,
         momenta=momenta if len(set(momenta)) > 1 else None,
         arrangement=arranged,
-        rearrange=rearrange,
         **settings,
     )

@@ -3,9 +3,9 @@
 A task file is a program, so a name that Solvent begins to read may mean something else in files that exist. New
 settings therefore start with ``SOLVENT_``; the capture sees no other name than those and the ones listed here.
 
-The `SHARED` names became settings without that prefix. A value that is invalid for the setting is the user's own. Any
-other value is the setting, with a warning if the file could predate it. ``SOLVENT_EPOCHS = 3`` is unambiguous and
-leaves ``EPOCHS`` to the user; so does ``SOLVENT_EPOCHS = None``, which sets nothing.
+The `SHARED` names are settings without that prefix. A value that is invalid for the setting is the user's own, and any
+other is the setting. ``SOLVENT_EPOCHS = 3`` is unambiguous and leaves ``EPOCHS`` to the user; so does
+``SOLVENT_EPOCHS = None``, which sets nothing.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import reprlib
 from collections.abc import Callable, Mapping
 from difflib import get_close_matches
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 from torch import nn
 from torch.optim import Optimizer
@@ -39,31 +39,19 @@ RESERVED = (
     "PREPROCESS",
     "INITIAL",
 )
-"""Settings since the first release."""
+"""The names that are always settings."""
 SHARED = ("EPOCHS", "SCHEDULE_INTERVAL", "TARGET", "COMPARE", "QUICK_GELU", "MAPPED", "FEATURES", "step")
-"""Settings since 0.2.0, and free for any use in 0.1.0."""
-
-
-class Effect(NamedTuple):
-    """The effect on a training if a name is taken as the setting, and if it is ignored."""
-
-    taken: str
-    ignored: str
-
-
-EFFECTS = {
-    "EPOCHS": Effect("training lasts that many epochs, and STEPS is ignored", "the length of training is STEPS"),
-    "SCHEDULE_INTERVAL": Effect("schedulers step once an epoch", "schedulers step after every step"),
-    "COMPARE": Effect("the program is not compared with PyTorch", "the program is compared with PyTorch"),
-    "QUICK_GELU": Effect("GELU is approximated", "GELU is not approximated"),
-    "MAPPED": Effect("samples are mixed by a secret matrix", "the samples are uploaded unchanged"),
-    "FEATURES": Effect(
-        "that first part of the model is frozen and runs locally", "all layers train, and the samples are uploaded"
-    ),
-    "step": Effect("it is the training step", "the training step is loss(model(x), y)"),
+"""The names that a file may also use for its own purposes."""
+IF_IGNORED = {
+    "EPOCHS": "the length of training is STEPS",
+    "SCHEDULE_INTERVAL": "schedulers step after every step",
+    "COMPARE": "the program is compared with PyTorch",
+    "QUICK_GELU": "GELU is not approximated",
+    "MAPPED": "the samples are uploaded unchanged",
+    "FEATURES": "all layers train, and the samples are uploaded",
+    "step": "the training step is loss(model(x), y)",
 }
-FIXED_LENGTH = Effect("schedulers are checked against that many epochs", "the length of training is as requested")
-"""The effect of ``EPOCHS`` if the caller sets the number of steps."""
+"""The effect on a training if a name is not taken as the setting."""
 
 
 class TaskFile:
@@ -79,10 +67,9 @@ class TaskFile:
             if name in (*RESERVED, "__file__") or name.startswith(PREFIX)
         }
         self._warn = warn
-        self._effects = dict(EFFECTS)
+        self._effects = dict(IF_IGNORED)
         if has_steps:
-            self._effects["EPOCHS"] = FIXED_LENGTH
-        self._may_be_old = _is_old_data(namespace.get("DATA", "mnist"))
+            self._effects["EPOCHS"] = "the length of training is as requested"
         self._undecided: dict[str, Any] = {}
         """The `SHARED` names that the file defines without the prefix, which may be settings or the user's own."""
         for name in SHARED:
@@ -99,58 +86,51 @@ class TaskFile:
             match name, value:
                 case ("MAPPED" | "QUICK_GELU" | "FEATURES", False) | ("COMPARE", True):
                     pass  # the default, under either reading
-                case ("TARGET", str()):  # only tables have a target, and 0.1.0 read none
+                case ("TARGET", str()) | ("SCHEDULE_INTERVAL", str("step" | "epoch")):
                     self.names[name] = value
-                case ("SCHEDULE_INTERVAL", str("step")):
+                case ("MAPPED" | "QUICK_GELU", True) | ("COMPARE", int()):
                     self.names[name] = value
-                case ("MAPPED" | "QUICK_GELU", True) | ("COMPARE", int()) | ("SCHEDULE_INTERVAL", str("epoch")):
-                    self._take(name, self._may_be_old)
                 case ("EPOCHS", int() | float()) if has_steps or (type(value) is int and value > 0):
-                    overrides_steps = "STEPS" in self.names and not has_steps
-                    self._take(name, self._may_be_old or overrides_steps)
+                    self.names[name] = value
+                    if "STEPS" in self.names and not has_steps:
+                        self._warn_taken(name, "training lasts that many epochs, and STEPS is ignored")
                 case ("EPOCHS" | "SCHEDULE_INTERVAL" | "COMPARE" | "MAPPED" | "QUICK_GELU", _):
                     self._ignore(name)
 
     def read_built(self, built: Any, fields: list[str]) -> Mapping[str, Any]:
         """Decide ``FEATURES`` and ``step`` by what ``build`` returned and the fields of the data; returns `names`."""
-        is_plain = _is_plain(built)
         features = self._undecided.get("FEATURES", False)
         if any(_may_name_layers(unwrap(model), features) for model in find_all(built, nn.Module)):
-            self._take("FEATURES", isinstance(features, int) or (self._may_be_old and is_plain))
+            self.names["FEATURES"] = features
+            if isinstance(features, int):
+                self._warn_taken("FEATURES", "that first part of the model is frozen and runs locally")
         elif features is not False:
             self._ignore("FEATURES")
         if callable(self._undecided.get("step")):
-            if is_plain and not self._may_step(built, fields):
+            if _is_plain(built) and not self._may_step(built, fields):
                 self._ignore("step")
             else:
-                self._take("step", self._may_be_old and is_plain)
+                self.names["step"] = self._undecided["step"]
         return self.names
 
     def _may_step(self, built: Any, fields: list[str]) -> bool:
-        """Return whether ``step`` has the signature of a training step.
-
-        In a file for 0.1.0, settings for learning rates or clipping show that it is not one.
-        """
+        """Return whether ``step`` has the signature of a training step."""
         try:
             _, data = bind_step(self._undecided["step"], len(built), fields)
         except (ObjectiveError, TypeError, ValueError):  # the last two: it has no signature
             return False
-        has_update_settings = any(self.names.get(name) is not None for name in ("LEARNING_RATES", "CLIP_NORM"))
-        return bool(data) and not (has_update_settings and self._may_be_old)
+        return bool(data)
 
-    def _take(self, name: str, is_doubtful: bool) -> None:
-        self.names[name] = self._undecided[name]
-        if is_doubtful:
-            self._warn(
-                f"{self._show(name)} is read as a Solvent setting: {self._effects[name].taken}. If the name is your "
-                f"own, add {_prefixed(name)} = None to the file; if you mean the setting, add {_prefixed(name)} = "
-                f"{name}."
-            )
+    def _warn_taken(self, name: str, effect: str) -> None:
+        self._warn(
+            f"{self._show(name)} is read as a Solvent setting: {effect}. If the name is your own, add "
+            f"{_prefixed(name)} = None to the file; if you mean the setting, add {_prefixed(name)} = {name}."
+        )
 
     def _ignore(self, name: str) -> None:
         self._warn(
             f"{self._show(name)} is not valid as a Solvent setting, so it is treated as your own name: "
-            f"{self._effects[name].ignored}. If you mean the setting, call it {_prefixed(name)}; if not, add "
+            f"{self._effects[name]}. If you mean the setting, call it {_prefixed(name)}; if not, add "
             f"{_prefixed(name)} = None to the file."
         )
 
@@ -190,11 +170,6 @@ def _list_names_of_train(nodes: list[ast.AST]) -> set[str]:
         elif isinstance(node, ast.ImportFrom) and node.module == "solvent":
             names |= {alias.asname or alias.name for alias in node.names if alias.name == "train"}
     return names
-
-
-def _is_old_data(source: Any) -> bool:
-    """Return whether 0.1.0 may have accepted this ``DATA``: "mnist", a folder, or a function."""
-    return callable(source) or (isinstance(source, str | Path) and not Path(source).suffix)
 
 
 def _is_plain(built: Any) -> bool:

@@ -39,7 +39,6 @@ from solvent.ml.capture.user_step.wrappers import disabling_wrappers, unwrap, wi
 from solvent.ml.capture.validate.model_checks import _has_weights, validate_built
 from solvent.ml.progress import stage
 from solvent.ml.samples.doubts import list_doubts
-from solvent.ml.samples.released_loaders import as_released, count_released
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data, split_source
 from solvent.user_warnings import warn_user
 
@@ -53,18 +52,17 @@ NO_DATA_WARNING = (
 
 
 @naming_untested_versions()
-def from_task_file(  # noqa: PLR0913 - the ways in which a file may have been submitted
+def from_task_file(
     path: Path,
     warn: Callable[[str], None],
     steps: int | None = None,
     batch_size: int | None = None,
     constants: Mapping[str, Any] | None = None,
-    is_released: bool = False,
     for_verification: bool = False,
     as_script: bool = False,
 ) -> TrainingConfig:
     """Run a task file, load its data and build its model. ``steps``, ``batch_size`` and ``constants`` replace the
-    file's own; ``is_released`` is as in `from_settings`, and ``for_verification`` as in `from_loop`. With
+    file's own; ``for_verification`` is as in `from_loop`. With
     ``as_script``, a loader is recorded under the file's own seed, as in `solvent.train`. Raises
     `TaskFileError`, and whatever the file raises."""
     constants = {**(constants or {}), **({"STEPS": steps} if steps else {})}
@@ -75,7 +73,7 @@ def from_task_file(  # noqa: PLR0913 - the ways in which a file may have been su
     if not callable(file.names.get("build")):
         raise TaskFileError(f"{path} has no function build() -> (model, loss, optimizer); see examples/mnist.py")
     may_loop = may_build_trainer(path) and not callable(file.names.get("step", namespace.get("step")))
-    config = _from_trainer(file, warn, steps, batch_size, for_verification) if may_loop and not is_released else None
+    config = _from_trainer(file, warn, steps, batch_size, for_verification) if may_loop else None
     if config is None:
         if "DATA" not in file.names:
             warn(NO_DATA_WARNING)
@@ -83,7 +81,7 @@ def from_task_file(  # noqa: PLR0913 - the ways in which a file may have been su
         if as_script:
             _build_once(file)  # which may set the seed
             seed = torch.initial_seed()
-        config = from_settings(file.names, path.parent, steps, batch_size, file.read_built, is_released, warn, seed)
+        config = from_settings(file.names, path.parent, steps, batch_size, file.read_built, warn, seed)
     if untested := describe_untested():  # only now, since `build` may import the libraries
         warn(f"{untested}.")
     return config
@@ -128,28 +126,23 @@ def _from_trainer(
     return config
 
 
-def from_settings(  # noqa: PLR0913 - the ways in which a file may have been submitted
+def from_settings(
     names: Mapping[str, Any],
     beside: Path,
     steps: int | None = None,
     batch_size: int | None = None,
     read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None,
-    is_released: bool = False,
     warn: Callable[[str], None] = warn_user,
     seed: int = RECORDING_SEED,
 ) -> TrainingConfig:
     """Describe the training that a task file's settings ask for; paths are relative to ``beside``. ``read_built``
-    completes the settings from what ``build`` returns and the fields of the data. If the training ``is_released``,
-    the loader's samples are shuffled instead of recorded, as release 0.2.0 did, and not compared with PyTorch."""
+    completes the settings from what ``build`` returns and the fields of the data."""
     with stage("loading the data"):
         source = call_source(names.get("DATA", "mnist"))
         batch_size = batch_size or (read_positive_integer(names, "BATCH_SIZE", 1) if "BATCH_SIZE" in names else None)
         epochs = read_positive_integer(names, "EPOCHS", 1) if not steps and "EPOCHS" in names else None
         steps = None if epochs else steps or read_positive_integer(names, "STEPS", DEFAULT_STEPS)
-        if is_released:
-            batch_size = batch_size or find_batch_size(source)
-            source = _read_as_released(source)
-        if not is_released and (recorded := record_source(source, batch_size, steps, epochs, seed)):
+        if recorded := record_source(source, batch_size, steps, epochs, seed):
             steps, epoch, fields, configure = recorded.steps, recorded.epoch, recorded.fields, recorded.configure
         else:
             train, test = load_data(source, beside, names.get("TARGET"))
@@ -157,9 +150,8 @@ def from_settings(  # noqa: PLR0913 - the ways in which a file may have been sub
                 warn(doubt)
             batch_size = batch_size or find_batch_size(source) or DEFAULT_BATCH_SIZE
             originals = OriginalData(split_source(source)[0], epochs=epochs)
-            loader = None if is_released else originals.data
             epoch = count_epoch_steps(
-                loader, len(train), batch_size, names.get("SCHEDULE_INTERVAL"), names.get("EPOCHS")
+                originals.data, len(train), batch_size, names.get("SCHEDULE_INTERVAL"), names.get("EPOCHS")
             )
             fields = list(train.fields)
             steps = steps or (epochs or 0) * epoch
@@ -186,17 +178,9 @@ def from_settings(  # noqa: PLR0913 - the ways in which a file may have been sub
         mapped=is_set(names, "MAPPED"),
         quick_gelu=is_set(names, "QUICK_GELU"),
         matmul=names.get("SOLVENT_MATMUL", "float32"),
-        compare=bool(names.get("COMPARE", True)) and not is_released,
+        compare=bool(names.get("COMPARE", True)),
         source_file=names.get("__file__"),
     )
-
-
-def _read_as_released(source: Any) -> tuple[Any, ...]:
-    """Return (train, test) as 0.2.0 read a loader. Raises `TaskFileError` for what it refused, such as a stream."""
-    train, test = split_source(source)
-    if not count_released(train):
-        raise TaskFileError("release 0.2.0 could not train on this DATA")
-    return tuple(as_released(train, test))
 
 
 def _as_supervised(built: Any) -> Supervised:

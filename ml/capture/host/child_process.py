@@ -23,7 +23,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
 from solvent.ml import training
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5, note_fault
 from solvent.ml.progress import Advance, Progress, stage
 from solvent.runtime.codec import decode, encode
 
@@ -32,8 +31,6 @@ if TYPE_CHECKING:
 
 PROGRESS, REASON, WARNING = "\x1d", "\x1e", "\x1f"
 """Mark one line of JSON, the error that ends the capture, and a warning of one line."""
-FAULT = "\x1c"
-"""Marks a line with a fault that `compiling_as_0_5` has collected."""
 QUESTION = "\x1bmay compare?\n"
 """Announces a record on the connection, for which the subprocess awaits the answer of `may_compare`."""
 MAY_COMPARE: ContextVar[Callable[[BundleRecord], bool] | None] = ContextVar("may_compare", default=None)
@@ -56,8 +53,6 @@ def run_capture(file: Path, arguments: Sequence[str]) -> str | None:
     if sys.platform == "win32":  # where a child inherits no descriptors
         return "task files do not compile on Windows: use WSL2 or Docker"
     command = [sys.executable, "-m", "solvent.ml.capture.compile_file", str(file), *arguments, "--report-progress"]
-    if is_compiling_as_0_5():
-        command.append("--as-0-5")
     if guarded := GUARDED_FOLDER.get():
         command += ["--guard", str(guarded)]
     paths = [str(Path(__file__).parents[4]), os.environ.get("PYTHONPATH", "")]
@@ -82,8 +77,6 @@ def run_capture(file: Path, arguments: Sequence[str]) -> str | None:
         except BaseException:
             process.kill()
             raise
-    for fault in re.findall(f"{FAULT}(.*)\n", printed):
-        note_fault(fault)
     return find_reason(process.returncode, printed) if process.returncode else None
 
 
@@ -174,11 +167,6 @@ def ask_parent(descriptor: int, record: BundleRecord) -> bool:
 def warn_parent(text: str) -> None:
     """Send a warning to `relay`."""
     os.write(2, f"{WARNING}{text}\n".encode())
-
-
-def report_fault(sentence: str) -> None:
-    """Send a fault of release 0.5.0's program to `run_capture`."""
-    os.write(2, f"{FAULT}{' '.join(sentence.split())}\n".encode())
 
 
 def fail(reason: str) -> NoReturn:

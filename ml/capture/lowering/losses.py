@@ -10,7 +10,6 @@ from solvent.ml.capture.lowering.elementwise import choose, product
 from solvent.ml.capture.lowering.empty_batches import may_ignore_all
 from solvent.ml.capture.lowering.powers import log_one_plus_exp
 from solvent.ml.capture.lowering.sums import total
-from solvent.ml.capture.release_0_5 import Fault
 from solvent.runtime.commitments import element_count
 from solvent.runtime.vm.opcodes import Opcode
 
@@ -111,10 +110,7 @@ def nll_loss_backward(builder: Builder, node: Application) -> Ref:
         scale = builder.emit("mul", [scale, counts])
         is_ignored = _is_ignored(builder, target, ignored)
         if reduction == MEAN and may_ignore_all(builder, is_ignored):  # the scale is then infinity times 0
-            if Fault.NAN_WEIGHTS.applies:
-                Fault.NAN_WEIGHTS.note()
-            else:
-                scale = choose(builder, is_ignored, 0.0, scale)
+            scale = choose(builder, is_ignored, 0.0, scale)
     picked = builder.emit("nll_backward", [builder.constant(1.0), kept], [classes])
     return builder.emit("mul", [picked, builder.reshape(scale, (*builder.shape(scale), 1))])
 

@@ -7,7 +7,6 @@ from solvent.ml.capture.lowering.base import Application, integer, lowers, requi
 from solvent.ml.capture.lowering.elementwise import choose
 from solvent.ml.capture.lowering.indexing import MAX_COMPARED, flat_indices, take_rows
 from solvent.ml.capture.lowering.sums import multiply_all, running_sum, sum_over
-from solvent.ml.capture.release_0_5 import Fault
 from solvent.runtime.commitments import element_count
 
 NEUTRAL = {"amax": float("-inf"), "amin": float("inf"), "prod": 1.0}
@@ -112,9 +111,6 @@ def _find_units(builder: Builder, mask: Ref, shape: Shape, count: int) -> tuple[
     They are single elements, unless there are too many of the ``count`` values. Then the mask must select whole rows.
     """
     if min(count, element_count(shape)) <= MAX_COUNTED:
-        return mask, shape, 1
-    if Fault.MISCOUNTED_SCATTER.applies:
-        Fault.MISCOUNTED_SCATTER.note()
         return mask, shape, 1
     expanded = builder.view(builder.expand(mask, shape))
     width = shape[-1]

@@ -22,7 +22,6 @@ from torch.nn.utils.parametrize import type_before_parametrizations
 from solvent.formats.model_format import ADAPTER_NAME
 from solvent.ml.capture.init.lazy_weights import find_stored
 from solvent.ml.capture.model_folder.saving import UNSAVED
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.user_step.operation_digest import bytes_of
 
 TRUSTED_PACKAGES = ("torch", "transformers", "peft", "sentence_transformers", "trl", "accelerate", "solvent")
@@ -133,8 +132,6 @@ def _only_requires_gradient(hook: Any) -> bool:
     def known(_layer: nn.Module, _inputs: Any, output: Tensor) -> None:
         output.requires_grad_(True)
 
-    if Quirk.MARKS_GRADIENT_HOOK.applies:
-        return False
     read_body = attrgetter("co_argcount", "co_code", "co_names", "co_consts")
     return isinstance(hook, FunctionType) and read_body(hook.__code__) == read_body(known.__code__)
 

@@ -256,7 +256,7 @@ def _read_settings(path: Path, saver: Any) -> str:
 def _restore_pattern_order(entries: dict[str, Any], saver: Any) -> dict[str, Any]:
     """Return those of an adapter's sorted tables of patterns whose order matters, in the model's own order.
 
-    A layer takes the first pattern that matches it. The other tables stay sorted, as release 0.4.0 certified them.
+    A layer takes the first pattern that matches it. The other tables stay sorted, as PEFT saves them.
     """
     base = saver.get_base_model() if _is_adapted(saver) else saver
     layers = {name.replace(".base_layer", "") for name, _ in (*base.named_modules(), *base.named_parameters())}

@@ -31,7 +31,6 @@ from solvent.ml.capture.optim.step_counts import (
     compute_counters,
     has_step_count,
     is_rate_delayed,
-    reads_step_count,
 )
 from solvent.ml.capture.optim.updates import (
     DEFINITIONS,
@@ -42,7 +41,6 @@ from solvent.ml.capture.optim.updates import (
     momentum_of,
     with_momentum,
 )
-from solvent.ml.capture.release_0_5 import Fault
 from solvent.ml.training.updates import GRADIENT_NORM
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.operators_map import MAX_INPUTS
@@ -221,13 +219,7 @@ def read_groups(
 def _needs_counters(kind: Kind, options: dict[str, Any], lrs: np.ndarray, name: str, is_conditional: bool) -> bool:
     """Return whether a parameter counts its own updates (`solvent.ml.capture.optim.step_counts`)."""
     is_delayed = is_rate_delayed(kind, options, lrs, get_parameter_state(name))
-    if not (Fault.EARLY_RATE.applies or Fault.SHARED_COUNT.applies):
-        return is_delayed or (is_conditional and has_step_count(kind, options))
-    if is_delayed:
-        Fault.EARLY_RATE.note()
-    if is_conditional and reads_step_count(kind, options):
-        Fault.SHARED_COUNT.note(name_kind(kind))
-    return False
+    return is_delayed or (is_conditional and has_step_count(kind, options))
 
 
 def join_optimizers(

@@ -20,7 +20,6 @@ from torch.utils.data import DataLoader
 from solvent.ml.capture.host.python_state import PythonState
 from solvent.ml.capture.optim.optimizers import Momenta
 from solvent.ml.capture.optim.updates import momentum_of
-from solvent.ml.capture.release_0_5 import Fault
 from solvent.ml.samples.sources import TaskFileError
 
 BY_EPOCH = 'SCHEDULE_INTERVAL = "epoch" (in solvent.train: schedule_interval) steps it after every epoch'
@@ -62,11 +61,7 @@ def count_epoch_steps(data: Any, samples: int, batch_size: int, requested: str |
     full = max(1, samples // batch_size)
     if requested != "epoch" or epochs or not isinstance(data, DataLoader) or data.drop_last:
         return full
-    batches = math.ceil(samples / batch_size)
-    if batches != full and Fault.SHORT_EPOCH.applies:
-        Fault.SHORT_EPOCH.note(full, batches)
-        return full
-    return batches
+    return math.ceil(samples / batch_size)
 
 
 @dataclass

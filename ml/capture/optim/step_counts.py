@@ -256,13 +256,6 @@ def has_step_count(kind: Kind, options: Options) -> bool:
     return kind in FORMULAS
 
 
-def reads_step_count(kind: Kind, options: Options) -> bool:
-    """Return whether an optimizer's update depends on the step count."""
-    if kind is torch.optim.Adagrad:
-        return bool(options["lr_decay"])
-    return has_step_count(kind, options) and FORMULAS[kind] is not _only_rate
-
-
 def is_rate_delayed(kind: Kind, options: Options, rates: np.ndarray, start: ParameterState) -> bool:
     """Return whether ASGD uses another learning rate than the current one at some update, so that it needs `ETA`."""
     if kind is not torch.optim.ASGD:

@@ -12,9 +12,8 @@ from solvent.ml.capture.config import CustomStep
 from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.optim.accumulation import without_accumulation
 from solvent.ml.capture.passes.int8 import check_int8
-from solvent.ml.capture.release_0_5 import is_compiling_as_0_5
 from solvent.ml.capture.stages.compilation import Compilation
-from solvent.ml.capture.stages.passes import FOR_BUNDLE_ONLY, list_passes
+from solvent.ml.capture.stages.passes import FOR_BUNDLE_ONLY, PASSES
 from solvent.ml.capture.stages.trace import trace_whole_step
 from solvent.ml.capture.trace.half_weights import formats_of
 from solvent.ml.capture.trace.standard_step import NO_EVALUATION
@@ -49,11 +48,9 @@ def compare_with_pytorch(compilation: Compilation, may_compare: Callable[[Bundle
     elif not may_compare(cheapest):
         compared = Compared(0, is_unpadded=True)
     else:
-        # What passes the comparison of 0.5.0 must not be cached as passing today's.
-        cached_for = None if is_compiling_as_0_5() else config.source_file
         compare = partial(_compare_forms, compilation)
         try:
-            compared = comparing_once(cheapest, compilation.scalars, compilation.start, cached_for, compare)
+            compared = comparing_once(cheapest, compilation.scalars, compilation.start, config.source_file, compare)
         except DifferentTraining as error:
             if UNKNOWN_CAUSE in str(error) and (cause := _find_installed_cause(compilation)):
                 error.args = (str(error).replace(UNKNOWN_CAUSE, cause),)
@@ -136,7 +133,7 @@ def _compile_shorter(compilation: Compilation, rows: int, samples: Dataset) -> C
     shorter = replace(compilation, batch_size=rows, evaluation_batch=NO_EVALUATION, train=samples)
     shorter.training = compilation.training
     trace_whole_step(shorter)
-    for run_pass in list_passes():
+    for run_pass in PASSES:
         if run_pass not in FOR_BUNDLE_ONLY:
             run_pass(shorter)
     return shorter

@@ -14,7 +14,6 @@ from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.reports import with_reports
 from solvent.ml.capture.passes.secret_map import require_fresh
 from solvent.ml.capture.passes.unpadding import unpad_program
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.stages.compilation import Compilation
 from solvent.ml.capture.trace.half_weights import choose_halves, formats_of
 from solvent.ml.capture.trace.program_size import fits_as_well
@@ -85,7 +84,7 @@ def schedule_loss_early(compilation: Compilation) -> None:
 
 
 def keep_unreported_forms(compilation: Compilation) -> None:
-    """Keep the programs as they are now, which is how the tasks of releases up to 0.6.1 have them."""
+    """Keep the programs as they are now, for stored tasks and certificates whose programs have no reports."""
     if compilation.captured.reporting is not None:
         compilation.unreported_forms = compilation.encode_forms()
 
@@ -135,15 +134,8 @@ FOR_BUNDLE_ONLY = frozenset(
 """The passes that change no node of `Compilation.captured`. A program that is only compared with PyTorch skips them."""
 
 
-def list_passes() -> tuple[Pass, ...]:
-    """Return the passes to run, in order."""
-    if Quirk.KEEPS_TRACED_ORDER.applies:
-        return PASSES[: PASSES.index(keep_traced_forms) + 1]
-    return PASSES
-
-
 def run_passes(compilation: Compilation) -> None:
     """Run all passes. Raises `SolventError` for a program that the chain would refuse."""
     with stage("checking the program"):
-        for run_pass in list_passes():
+        for run_pass in PASSES:
             run_pass(compilation)

@@ -19,7 +19,6 @@ from solvent.ml.capture.optim.schedules import SchedulerClock, learning_rates, r
 from solvent.ml.capture.passes.features import extract_features_locally
 from solvent.ml.capture.passes.local_layers import RemoteTraining
 from solvent.ml.capture.passes.secret_map import map_samples
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.stages.compilation import Compilation
 from solvent.ml.capture.user_step.devices import on_cpu
 from solvent.ml.capture.user_step.eager import Trainable, Training, restoring_state
@@ -213,6 +212,5 @@ def _with_schedule(config: TrainingConfig, trainer: Supervised, training: Traini
         if trainer.schedulers:
             with restoring_state(training):
                 rates, momenta = read_schedule(trainer.schedulers, trainer.optimizer, config.steps, config.interval)
-            if not Quirk.NO_SCHEDULER_CLOCK.applies:
-                training = replace(training, clock=SchedulerClock(trainer.schedulers, config.interval))
+            training = replace(training, clock=SchedulerClock(trainer.schedulers, config.interval))
     return replace(training, rates=rates, momenta=momenta)

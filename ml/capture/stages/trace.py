@@ -20,7 +20,6 @@ from solvent.ml.capture.batches.split_step import fits, split_step, unroll_rough
 from solvent.ml.capture.graph.builder import UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.lowering.empty_batches import lowering_for
 from solvent.ml.capture.optim.accumulation import MicroSteps
-from solvent.ml.capture.release_0_5 import note_fault, withholding_faults
 from solvent.ml.capture.stages.compilation import Compilation
 from solvent.ml.capture.trace.custom_step import capture_loop, evaluation_program
 from solvent.ml.capture.trace.program_size import ProgramTooLarge, Shortened, validate_size
@@ -98,14 +97,11 @@ def _trace_standard_step(compilation: Compilation, training: Training) -> None:
     standard = None
     written = None
     try:
-        with withholding_faults() as faults:  # they count only if the standard step is used
-            standard = _capture_standard(compilation, training, compilation.batch_size, evaluation_batch, steps)
+        standard = _capture_standard(compilation, training, compilation.batch_size, evaluation_batch, steps)
     except WrittenParameter as error:  # which a custom step may do
         written = error
     optimizer = training.optimizer
     if standard and not optimizer._optimizer_step_pre_hooks and not optimizer._optimizer_step_post_hooks:
-        for fault in faults:
-            note_fault(fault)
         compilation.captured = standard
         return
 

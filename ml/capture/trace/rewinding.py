@@ -17,7 +17,6 @@ from torch.fx import Graph, Node
 
 from solvent.ml.capture.graph.builder import Refused, UnsupportedOperator
 from solvent.ml.capture.host.source_lines import locate
-from solvent.ml.capture.release_0_5 import Fault
 from solvent.ml.patching import assigning
 
 WATCHED_SEED = 5_182_736_450_917
@@ -61,9 +60,7 @@ def refusing_rewinds(model: nn.Module) -> Iterator[None]:
     finally:
         torch.set_rng_state(before)
 
-    if repeated and Fault.IGNORED_REWIND.applies:
-        Fault.IGNORED_REWIND.note(WAYS)
-    elif repeated:
+    if repeated:
         source = locate(repeated[0].stack_trace or "", model)
         # With this cause, the tracer does not try the other side of a condition instead.
         raise UnsupportedOperator("a random draw", source, REWINDS) from Refused(REWINDS)

@@ -36,7 +36,6 @@ from solvent.ml.capture.optim.accumulation import MicroSteps, emit_update, list_
 from solvent.ml.capture.optim.initial_state import get_moment
 from solvent.ml.capture.optim.optimizers import Momenta, Optimizer, Rates, read_optimizer
 from solvent.ml.capture.optim.updates import Group
-from solvent.ml.capture.release_0_5 import Fault, Quirk
 from solvent.ml.capture.trace.functional_call import substituting_tensors, with_tensors
 from solvent.ml.capture.trace.program_size import validate_size
 from solvent.ml.capture.trace.tracer import (
@@ -82,8 +81,6 @@ class CapturedTask:
 
         They keep their learning rates, but count as the first ones in bias corrections, as they would in PyTorch.
         """
-        if Quirk.SETS_STEP_COUNTS.applies:
-            return self
         scalars = self.scalars.copy()
         update_of_step = np.arange(len(scalars))
         if ENDS in self.scalar_names:
@@ -103,7 +100,7 @@ class CapturedTask:
         return check_program(self.train), check_program(self.init), check_program(self.evaluation)
 
 
-def capture_task(  # noqa: PLR0913 - a released signature
+def capture_task(  # noqa: PLR0913 - the parts of a training step
     model: nn.Module,
     loss: Loss | Objective | None,
     optimizer: torch.optim.Optimizer,
@@ -234,7 +231,7 @@ def _train_program(
             for hook in (parameters[name]._backward_hooks or {}).values():
                 state[name].register_hook(hook)  # type: ignore[no-untyped-call]
         # The loss gets the traced tensors too, since it may have a penalty on weights.
-        with substituting_tensors(model, state), TraceableAssignments(is_training=True) as assignments:
+        with substituting_tensors(model, state), TraceableAssignments() as assignments:
             value = objective.compute(model, _named(batch, values))
         with assignments.explaining_backward():
             gradients = torch.autograd.grad(value, [state[name] for name in trained], allow_unused=True)
@@ -270,11 +267,7 @@ def _train_program(
     for name, ref in zip(buffers, others, strict=False):
         state[f"model.{name}"] = builder.materialise(ref).value
     for name, ref in zip(frozen, others[len(buffers) :], strict=False):
-        value = builder.materialise(ref).value
-        if not Fault.LOST_WRITE.applies:
-            state[f"model.{name}"] = value
-        elif value != state[f"model.{name}"]:
-            Fault.LOST_WRITE.note(name)
+        state[f"model.{name}"] = builder.materialise(ref).value
     gradients = dict(zip(trained, results, strict=True))
     uses = dict(zip(conditional, others[len(buffers) + len(frozen) :], strict=True))
     loss_ref, updated = emit_update(builder, settings, kept, loss_ref, gradients, untouched, uses)

@@ -29,7 +29,6 @@ from solvent.ml.capture.optim.kinds import STATE_PREFIXES, find_kind
 from solvent.ml.capture.optim.optimizers import Momenta, Rates
 from solvent.ml.capture.optim.schedules import SchedulerClock
 from solvent.ml.capture.optim.updates import nadam_momenta, with_momentum
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.user_step.gamma_sampling import gamma_of, shares_of
 from solvent.ml.capture.user_step.objective import Objective
 
@@ -128,8 +127,8 @@ def has_replaced_step(optimizer: torch.optim.Optimizer) -> bool:
     return step is not None and getattr(step, "__func__", step) is not type(optimizer).step
 
 
-def place_in_schedule(optimizer: torch.optim.Optimizer, number: int, rates: Any, momenta: Any) -> None:
-    """Set the learning rates and momenta that the user has listed for update ``number``, if any.
+def place_in_schedule(optimizer: torch.optim.Optimizer, rates: Any, momenta: Any) -> None:
+    """Set the learning rates and momenta that the user has listed for an update, if any.
 
     The optimizer's state stays PyTorch's own. If updates are left out, `CapturedTask.running_only` adapts the program.
     """
@@ -140,8 +139,6 @@ def place_in_schedule(optimizer: torch.optim.Optimizer, number: int, rates: Any,
             group["lr"] = rates[place] if isinstance(rates, Sequence) else rates
         if momenta is not None:
             group.update(with_momentum(group, momenta[place]))
-    if Quirk.SETS_STEP_COUNTS.applies:
-        set_step_counts(optimizer, number)
 
 
 def set_step_counts(optimizer: torch.optim.Optimizer, updates: int) -> None:
@@ -193,7 +190,7 @@ class Training(Trainable):
         if self.clock:
             self.clock.begin_step(number)
             rates = momenta = None
-        place_in_schedule(self.optimizer, number, rates, momenta)
+        place_in_schedule(self.optimizer, rates, momenta)
 
     def step(self, number: int, batch: Batch, draws: Draws, roundings: int = 0) -> float:
         self.place(number)

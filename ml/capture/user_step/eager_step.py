@@ -183,12 +183,12 @@ class Loop(Trainable):
         moved = [(weight, weight.detach() - before) for weight, before in nudge(self.model, roundings, number)]
         if self.clock:
             self.clock.begin_step(number)
-        for place, (optimizer, course) in enumerate(zip(self.optimizers, self.courses, strict=True)):
+        for optimizer, course in zip(self.optimizers, self.courses, strict=True):
             rates = momenta = None
             if not self.clock:  # the user has listed the rates, and `as_loop` makes one update in a step
                 rates = course.rates[number]
                 momenta = course.changing_momenta and course.momenta[number]
-            place_in_schedule(optimizer, number * self.updates(place), rates, momenta)
+            place_in_schedule(optimizer, rates, momenta)
         with SuppliedRandomNumbers(draws), suppressing_output():
             value = float(self._run(as_tensors(batch)))
         with torch.no_grad():

@@ -14,7 +14,6 @@ from torch.overrides import TorchFunctionMode
 
 from solvent.ml.capture.graph.builder import Refused
 from solvent.ml.capture.init.initializers import MAX_EMBEDDED
-from solvent.ml.capture.release_0_5 import Fault
 
 ASSIGNED_AFTER_USE = (
     "the model assigns to `.data` of a tensor whose old value the backward pass needs; assign before the tensor is "
@@ -129,9 +128,8 @@ def _tensors(values: Iterable[Any]) -> Iterator[Tensor]:
 class TraceableAssignments(TorchFunctionMode):
     """Turns ``tensor.data = value``, which no trace records, into a write. Mutable."""
 
-    def __init__(self, is_training: bool = False) -> None:
+    def __init__(self) -> None:
         super().__init__()
-        self.is_training = is_training
         self.has_written = False
         self.owners: dict[int, tuple[Tensor, Tensor]] = {}
         """By identity, each result of ``tensor.data`` with its tensor."""
@@ -141,11 +139,8 @@ class TraceableAssignments(TorchFunctionMode):
             tensor, value = args
             _, owner = self.owners.get(id(value), (value, value))
             if owner is not tensor:  # or it is a cast that has nothing to do
-                if not Fault.IGNORED_ASSIGNMENT.applies:
-                    self.has_written = True
-                    return _assign(tensor, value)
-                if self.is_training:
-                    Fault.IGNORED_ASSIGNMENT.note()
+                self.has_written = True
+                return _assign(tensor, value)
         result = func(*args, **(kwargs or {}))
         if func == Tensor.data.__get__:  # type: ignore[attr-defined]
             self.owners[id(result)] = result, args[0]

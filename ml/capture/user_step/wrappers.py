@@ -28,7 +28,6 @@ from solvent.ml.capture.init.lazy_weights import (
     LazyWeight,
 )
 from solvent.ml.capture.init.provenance import noting_origins
-from solvent.ml.capture.release_0_5 import Fault
 from solvent.ml.patching import assigning
 
 MIN_RELEASED_ELEMENTS = 2**18
@@ -151,10 +150,7 @@ def _dispatch_with_weight(public_api: Any, operands: Any, /, *args: Any, **kwarg
     agree with an unweighted program.
     """
     if public_api is functional.l1_loss and len(operands) == 3 and operands[2] is not None:
-        if Fault.IGNORED_L1_WEIGHT.applies:
-            Fault.IGNORED_L1_WEIGHT.note()
-        else:
-            kwargs["weight"] = operands[2]
+        kwargs["weight"] = operands[2]
     return handle_torch_function(public_api, operands, *args, **kwargs)
 
 

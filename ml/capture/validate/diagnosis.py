@@ -26,7 +26,6 @@ from solvent.ml.capture.data_dependent.conditions import MaskBranchMode
 from solvent.ml.capture.data_dependent.masks import Selecting
 from solvent.ml.capture.data_dependent.selections import Selection
 from solvent.ml.capture.host.python_state import PythonState, seed_generator
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.user_step.eager import (
     REPLACED_STEP,
     Batch,
@@ -81,8 +80,6 @@ def find_frozen(training: Trainable, batch: Batch, draws: Draws, requires_finite
 
 def _find_acting_hook(training: Trainable) -> str | None:
     """Find a parameter's hook that the program lacks, and that changes some gradients, as clipping does rare ones."""
-    if Quirk.MISSES_PARAMETER_HOOKS.applies:
-        return None
     hooked = {}
     for name, parameter in training.model.named_parameters():
         hooks = [*(parameter._post_accumulate_grad_hooks or {}).values()]
@@ -120,25 +117,24 @@ def _find_condition(training: Trainable, batch: Batch, draws: Draws, asked: int)
     Alternate masks are emptied, and then the others. The program, which runs the guarded code, and PyTorch, which skips
     it, should agree.
     """
-    is_thorough = not Quirk.MISSES_CONDITION_EFFECTS.applies
     most_asked = 0
     raising = set[int]()
     for first in range(min(asked, 2)):
         masks = _EmptiedMasks(range(first, sys.maxsize, 2))
         wanted = _try_emptied(training, batch, draws, masks)
         most_asked = max(most_asked, masks.asked)
-        if is_thorough and _is_missing_loss(wanted):
+        if _is_missing_loss(wanted):
             return SKIPS_STEP
         while True:
             masks = _EmptiedMasks(masks.emptied, Selecting(), raising)
             actual = _try_emptied(training, batch, draws, masks)
             # As in the trace, a branch that raises, such as a check for NaN, must not hide the other conditions.
-            if not (is_thorough and asked > 1 and isinstance(actual, Exception)) or masks.asked - 1 in raising:
+            if not (asked > 1 and isinstance(actual, Exception)) or masks.asked - 1 in raising:
                 break
             raising.add(masks.asked - 1)
         if isinstance(wanted, _Emptied) and isinstance(actual, _Emptied) and (cause := _compare(wanted, actual)):
             return cause
-    if is_thorough and most_asked > 1:  # as in `if not (a.any() or b.any())`
+    if most_asked > 1:  # as in `if not (a.any() or b.any())`
         all_emptied = _try_emptied(training, batch, draws, _EmptiedMasks(range(sys.maxsize)))
         return SKIPS_STEP if _is_missing_loss(all_emptied) else None
     return None
@@ -214,10 +210,8 @@ def _try_emptied(training: Trainable, batch: Batch, draws: Draws, masks: _Emptie
     """Run a step with some conditional masks emptied. Returns what it raises, if it does."""
     selecting = masks.selecting
     with restoring_state(training), training_mode(training.model), without_branches():
-        before = {}
-        if not Quirk.MISSES_CONDITION_EFFECTS.applies:
-            _leave_gradients(training)
-            before = _prepare_buffers(training)
+        _leave_gradients(training)
+        before = _prepare_buffers(training)
         try:
             with selecting or nullcontext(), MaskBranchMode(masks.answer):
                 loss = training.step(0, batch, draws)
@@ -433,8 +427,6 @@ def find_python_state(
             yield
 
     def take_snapshot() -> StepVariables:
-        if Quirk.MISSES_COUNTERS.applies:
-            return StepVariables(state.read(), {})
         return StepVariables.take(state, training.tensors.values())
 
     def differs() -> bool:
@@ -469,7 +461,7 @@ def find_python_state(
                     return cause
             except LookupError:  # a table that a counter picks from
                 return cause
-    return None if once is twice or Quirk.MISSES_COUNTERS.applies else later.find_counter()
+    return None if once is twice else later.find_counter()
 
 
 def find_state_between_steps(training: Trainable, batch: Batch, draws: Draws) -> str | None:

@@ -22,7 +22,6 @@ from torch.utils.data import BatchSampler, DataLoader
 from solvent.ml.capture.batches.arrangement import FILLING, Arrangement, count_rows, describe_changes
 from solvent.ml.capture.batches.trials import choose_updates
 from solvent.ml.capture.config import TrainingConfig
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.trace.half_weights import Halves
 from solvent.ml.capture.trace.standard_step import CapturedTask
 from solvent.ml.capture.user_step.eager import Trainable, Training, nudge
@@ -109,7 +108,7 @@ def compare_recording(
         compared = captured if unpadded is None else replace(captured, train=unpadded)
         _compare(compared, training, data, halves, loop, range(updates), is_long, arranged)
         # For long updates, the trials of the arrangement must do.
-        if not is_long and not Quirk.COMPARES_FIRST_UPDATES.applies:
+        if not is_long:
             _compare_later_updates(config, compared, training, data, halves, updates)
         return Compared(updates, is_unpadded=unpadded is not None, is_loop=True)
     except CapturedTensorsLeaked:

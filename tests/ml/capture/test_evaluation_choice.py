@@ -13,7 +13,6 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from solvent.ml.capture.evaluation.config import CannotEvaluate, describe_evaluation
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 
 
 class Heads(nn.Module):
@@ -69,14 +68,12 @@ def test_the_loss_of_a_training_names_the_output() -> None:
     assert config.output == "1"
 
 
-def test_a_pair_that_was_right_is_bound_as_release_0_5_bound_it() -> None:
-    model = with_loss(lambda a, _, y, __: functional.cross_entropy(a, y))
+def test_the_conventional_pair_is_bound_alike_with_and_without_a_loss() -> None:
     rows = make_rows()
-    config = describe_evaluation(model, rows)
-    with compiling_as_0_5():
-        released = describe_evaluation(model, rows)
-    assert (config.objective, config.output, config.correction) == (released.objective, None, "")
-    assert config.rows.data.root == released.rows.data.root
+    config = describe_evaluation(with_loss(lambda a, _, y, __: functional.cross_entropy(a, y)), rows)
+    plain = describe_evaluation(Heads(lambda a, *_: a), (rows["x"], rows["labels"]))
+    assert config.output is plain.output is None
+    assert config.rows.data.root == plain.rows.data.root
 
 
 @pytest.mark.parametrize(
@@ -136,7 +133,7 @@ class BatchRecommender(Recommender):
 def test_an_input_that_is_named_like_a_target_is_not_scored(kind: type[Recommender]) -> None:
     rows = {"user": torch.arange(9), "target_item": torch.arange(9).flip(0), "rating": torch.arange(9) % 5}
     config = describe_evaluation(kind(9, 4), rows)
-    assert (config.rows.data.fields["labels"].ravel().tolist(), config.correction) == (rows["rating"].tolist(), "")
+    assert config.rows.data.fields["labels"].ravel().tolist() == rows["rating"].tolist()
 
 
 def test_a_name_like_a_label_does_not_displace_the_last_field() -> None:
@@ -147,13 +144,10 @@ def test_a_name_like_a_label_does_not_displace_the_last_field() -> None:
     assert "against price, and may be wrong: it is ambiguous" in config.doubt
 
 
-def test_the_first_of_two_outputs_is_scored_as_in_release_0_5_with_a_warning() -> None:
+def test_the_first_of_two_outputs_is_scored_with_a_warning() -> None:
     describe = partial(describe_evaluation, Heads(lambda *parts: parts[:2]), (torch.randn(9, 4), torch.arange(9) % 3))
     config = describe()
-    with compiling_as_0_5():
-        released = describe()
-    assert (config.objective, config.output, config.scorer) == (released.objective, None, released.scorer)
-    assert config.rows.data.root == released.rows.data.root
+    assert config.output is None
     assert config.doubt.startswith("the score is of the output 0 ")
     assert not describe(output=0).doubt
 

@@ -15,7 +15,6 @@ from torch.utils.data import DataLoader, TensorDataset
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.task_file import from_settings
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.user_step.eager import has_replaced_step
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.samples.sources import TaskFileError
@@ -115,9 +114,6 @@ def test_an_epoch_of_a_schedule_has_as_many_steps_as_the_loader(drop_last: bool)
         return {config.interval.steps for config in configs}
 
     assert count_steps() == {len(loader)}
-    with compiling_as_0_5() as faults:
-        assert count_steps() == {2}
-    assert bool(faults) != drop_last
 
 
 def test_a_guess_says_which_gradients_are_clipped_if_others_exist(tmp_path: Path) -> None:

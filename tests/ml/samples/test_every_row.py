@@ -12,6 +12,7 @@ from torch.utils.data import DataLoader, Subset, TensorDataset, default_collate
 
 from solvent.ml.samples import every_row
 from solvent.ml.samples.loaders import find_loader
+from solvent.ml.samples.torch_data import has_fixed_samples
 from tests.ml.samples.rare_noise import RARE, RareNoise, X, Y
 
 
@@ -48,7 +49,7 @@ CHANGING = {
 @pytest.mark.parametrize("name", CHANGING)
 def test_data_that_changes_where_a_few_rows_do_not_show_it_is_recorded(name: str) -> None:
     assert find_loader(CHANGING[name], None, 8) is not None
-    assert find_loader(CHANGING[name], None, 8, reads_all=False) is None
+    assert has_fixed_samples(CHANGING[name])
 
 
 def test_a_rare_effect_of_a_global_generator_is_found_in_any_time(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -37,7 +37,6 @@ from tests.solvent.certificates.chains import PLAN, certify_with_inputs, edit_st
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.local_folders import LocalRun, forge_local, read_verdict, run_local, run_verify
 from tests.solvent.certificates.verifying import list_standings
-from tests.support.sealed import release_environment, unpack_release
 
 WEIGHTS = {"w": np.eye(32, dtype="f4")}
 REPLAYED = {"weights": "checked", "training": "publisher", "computation": "checked"}
@@ -183,16 +182,6 @@ def test_no_chain_vouches_for_a_local_folder(dev: Settled, folder: Path) -> None
         assert (document["verdict"], document["claims"]) == ("unchecked", [])
     with pytest.raises(NotChecked, match="made without a chain"):
         verify_folder(folder, client=dev.site.client)
-
-
-@pytest.mark.extended
-def test_the_last_release_refuses_a_local_folder(dev: Settled, folder: Path, tmp_path: Path) -> None:
-    release = unpack_release("0.6.1", tmp_path / "release")
-    for options in (("--genesis", dev.site.genesis.hex()), ("--replay", "all")):
-        command = [sys.executable, "-c", "from solvent.cli.main import main; main()", "verify", str(folder), *options]
-        done = subprocess.run(command, cwd=release, env=release_environment(release), capture_output=True, check=False)
-        assert done.returncode == 4
-        assert b"a later release of Solvent may read it" in done.stderr
 
 
 def test_python_verifies_either_kind_of_folder_only_by_a_replay(dev: Settled, folder: Path, tmp_path: Path) -> None:

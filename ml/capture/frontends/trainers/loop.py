@@ -61,7 +61,6 @@ from solvent.ml.capture.frontends.trainers.step_reports import Reports, split_by
 from solvent.ml.capture.frontends.trainers.stop_history import StopHistory
 from solvent.ml.capture.frontends.trainers.variables import keeping_generators
 from solvent.ml.capture.host.garbage import collecting_only_new_objects
-from solvent.ml.capture.release_0_5 import Quirk
 from solvent.ml.capture.trace.program_size import may_be_too_long
 from solvent.ml.capture.user_step.devices import computing_on_cpu, on_cpu
 from solvent.ml.capture.user_step.parametrizations import without_self_assignment
@@ -395,8 +394,7 @@ class LibraryLoop(Library):
         return []
 
     def _list_stops(self, updates: int) -> tuple[int, ...]:
-        epoch_starts = () if Quirk.NO_STOPS_AT_EPOCHS.applies else self._epoch_starts
-        return tuple(sorted({updates, *self._reads, *epoch_starts} - {0}))
+        return tuple(sorted({updates, *self._reads, *self._epoch_starts} - {0}))
 
     def _record(self, stops_at_long_loops: bool = False) -> Recording:
         self._observed = _Observations()

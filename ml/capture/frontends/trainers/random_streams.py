@@ -4,7 +4,7 @@ The dry run has no callbacks and no evaluation. If these drew from the loop's st
 augment differently, and its batches could not be compared with the recorded ones.
 
 Afterwards each of PyTorch's generators has advanced as far as with a single stream. A script may draw the data of its
-next call from it, and release 0.4.0, whose tasks must be found again, had a single stream.
+next call from it.
 
 A callback's draws would only make the library take another, equally random order. Seeding is different: it can make
 every epoch alike. So a seed reaches the loop's stream too, and the batches then show whether they depend on it.

@@ -20,7 +20,6 @@ from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.frontends.task_file import from_settings
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.stages import trace as trace_stage
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.capture.validate.final_probe import describe_final_difference
@@ -85,8 +84,6 @@ def test_a_penalty_that_starts_at_zero_gets_a_filling_that_is_right_later() -> N
     assert not config.arrangement.inexact
     assert config.train.fields["labels"].min() == 0
     assert not model.weight.any()
-    with compiling_as_0_5():
-        assert describe_rows(model, loss).train.fields["labels"].min() == -100
 
 
 @pytest.mark.parametrize(
@@ -135,8 +132,6 @@ def test_a_penalty_behind_a_threshold_gets_a_filling_that_is_right_beyond_it(thr
     assert config.train.fields["labels"].min() == 0
     model.weight.data = torch.tensor([[-60.0, 10, 10, 10], [60, -10, -10, -10]])
     assert describe_final_difference(config) == ""
-    with compiling_as_0_5():
-        assert describe_rows(build_linear(), loss).train.fields["labels"].min() == -100
 
 
 @pytest.mark.extended(except_cases=["relu"])
@@ -274,8 +269,6 @@ def test_borrowed_rows_have_no_labels_if_the_batch_has_its_own_count_of_them() -
     config = from_recording(record([[(batch, 1.0)] for batch in batches]), model, loss, optimizer)
     assert config.arrangement.inexact == {2}
     assert config.arrangement.batch(2)["labels"].tolist() == [*Y[16:].tolist(), -100, -100, -100]
-    with compiling_as_0_5():
-        assert config.rearrange().arrangement.batch(2)["labels"].min() == 0
 
 
 def test_updates_are_chosen_by_kind() -> None:

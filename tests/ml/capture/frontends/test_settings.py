@@ -14,6 +14,7 @@ from torch import nn, optim
 from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.frontends import task_file
 from solvent.ml.capture.frontends.settings import PREFIX, RESERVED, SHARED, TaskFile
+from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
@@ -65,10 +66,7 @@ def test_the_capture_sees_no_other_names_of_a_file() -> None:
 )
 def test_a_name_with_two_readings_is_the_setting_until_the_file_decides(name: str, value: Any) -> None:
     prefixed = PREFIX + name.upper()
-    found, (warning,) = read(**{name: value})
-    assert found == {name: value}
-    assert "is read as a Solvent setting" in warning
-    assert f"add {prefixed} = None" in warning
+    assert read(**{name: value})[0] == {name: value}
     assert read(**{name: value, prefixed: None}) == ({}, [])
     assert read(**{name: "my own", prefixed: value}) == ({name: value}, [])
 
@@ -100,7 +98,14 @@ def test_an_unambiguous_name_gives_no_warning() -> None:
     assert read(step=19, TARGET=0.95, MAPPED=False, COMPARE=True, FEATURES=None) == ({}, [])
     of_a_table = {"TARGET": "price", "EPOCHS": 3, "MAPPED": True, "step": training_step}
     assert read(DATA="prices.csv", **of_a_table) == (of_a_table, [])
-    assert "STEPS is ignored" in read(DATA="prices.csv", EPOCHS=3, STEPS=20)[1][0]
+    assert read(**of_a_table) == (of_a_table, [])
+
+
+@pytest.mark.parametrize(("name", "effect"), [("EPOCHS", "STEPS is ignored"), ("FEATURES", "is frozen")])
+def test_a_number_that_may_be_the_users_own_gets_a_warning(name: str, effect: str) -> None:
+    _, (warning,) = read(STEPS=20, **{name: 2})
+    assert effect in warning
+    assert f"add {PREFIX}{name} = None" in warning
 
 
 @pytest.mark.extended
@@ -114,24 +119,29 @@ def test_a_file_trains_to_the_bits_of_the_release_that_took_it(lines: str, tmp_p
         return run_locally(Bundle.open(tmp_path / "out"), 0, 1, lambda *_: None)[0].hex(), warnings
 
     first, second = RECORDED[lines]["0.1.0"], RECORDED[lines]["0.2.0"]
-    root, warnings = train()
+    if "CLIP_NORM" in lines:  # which a file with a step must not have
+        with pytest.raises(TaskFileError, match="CLIP_NORM"):
+            train()
+        assert train("SOLVENT_STEP = None") == (first, [])
+        return
+    root, _ = train()
     if lines == "FEATURES = 2":  # PyTorch computes the features, and its last bits depend on the CPU
         assert set(Bundle.open(tmp_path / "out").home) == {"0.weight", "0.bias"}
     else:
         assert root == (second or first)
     if root != first:
-        advice = [warning.split("own, add ")[1].split(" to the file")[0] for warning in warnings]
-        assert train("\n".join(advice)) == (first, [])
+        own_names = [f"{PREFIX}{name.upper()} = None" for name in SHARED]
+        assert train("\n".join(own_names)) == (first, [])
 
 
 @pytest.mark.extended
 def test_warnings_leave_the_captures_process_even_if_it_fails(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     file = tmp_path / "task.py"
-    file.write_text(f"{TASK}\ndef step(a, b, c, d):\n    return a + b + c\n")
+    file.write_text(f"{TASK}\nEPOCHS = 1\ndef step(a, b, c, d):\n    return a + b + c\n")
     with pytest.raises(CaptureFailed, match=r"^step\(a: Sequential.* raised an error"):
         capture(file, tmp_path / "out")
     (warning,) = caplog.messages
-    assert warning.startswith(f"Warning: {file}: The function step is read as a Solvent setting")
+    assert warning.startswith(f"Warning: {file}: EPOCHS = 1 is read as a Solvent setting")
 
 
 @pytest.mark.extended

@@ -16,7 +16,6 @@ from torch.utils.data import DataLoader, TensorDataset
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from tests.ml.capture.batches.recorded import given, train_in_pytorch, train_in_solvent
 
 pytestmark = pytest.mark.extended
@@ -60,7 +59,7 @@ def test_a_batch_without_labels_trains_as_in_pytorch(name: str, tmp_path: Path) 
 
 @pytest.mark.thorough(except_cases=["none empty"])
 @pytest.mark.parametrize(
-    ("ignored", "shuffle", "was_right"),
+    ("ignored", "shuffle", "is_never_empty"),
     [
         (slice(22, 26), False, True),
         (slice(24, 28), False, False),
@@ -70,10 +69,9 @@ def test_a_batch_without_labels_trains_as_in_pytorch(name: str, tmp_path: Path) 
     ids=["none empty", "one empty", "few shuffled", "enough shuffled"],
 )
 def test_a_program_changes_only_if_a_batch_can_be_empty(
-    ignored: slice, shuffle: bool, was_right: bool, tmp_path: Path
+    ignored: slice, shuffle: bool, is_never_empty: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     config, _ = describe(LOSSES["plain"], ignored, shuffle=shuffle)
-    with compiling_as_0_5() as faults:
-        earlier = compile_task(config, tmp_path / "earlier")
-    assert (compile_task(config, tmp_path / "today").record.train == earlier.record.train) == was_right
-    assert bool(faults) != was_right
+    program = compile_task(config, tmp_path / "own").record.train
+    monkeypatch.setattr("solvent.ml.capture.lowering.losses.may_ignore_all", lambda *_: False)
+    assert (compile_task(config, tmp_path / "unguarded").record.train == program) == is_never_empty

@@ -22,7 +22,6 @@ from solvent.ml.capture.optim import step_counts
 from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.optim.initial_state import using_optimizer_state
 from solvent.ml.capture.optim.updates import DEFINITIONS
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.trace.standard_step import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.exact.executor import Executor
@@ -215,15 +214,12 @@ def test_a_step_that_keeps_gradients_of_zero_is_refused_since_it_updates_unused_
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_only_optimizers_that_count_get_another_program_than_in_0_5_0() -> None:
+def test_only_optimizers_that_count_get_counters() -> None:
     model = Heads()
-    with compiling_as_0_5() as faults:
-        momentum = capture(model, optim.SGD(model.parameters(), 0.1, momentum=0.9))
-        assert not faults
-        adam = capture(model, optim.Adam(model.parameters()))
-    assert "Adam counts only those that use a parameter" in faults[0]
-    assert not any(entry.name.startswith("step.") for entry in adam.train.state)
-    assert capture(model, optim.SGD(model.parameters(), 0.1, momentum=0.9)).train == momentum.train
+    momentum = capture(model, optim.SGD(model.parameters(), 0.1, momentum=0.9))
+    adam = capture(model, optim.Adam(model.parameters()))
+    assert not any(entry.name.startswith("step.") for entry in momentum.train.state)
+    assert any(entry.name.startswith("step.") for entry in adam.train.state)
 
 
 @pytest.mark.parametrize("beta2", [0.5, 0.7, 0.9, 0.999, 0.99999])

@@ -9,7 +9,7 @@ from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.passes.early_loss import with_early_loss
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
+from solvent.ml.capture.stages import passes
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.local import run_locally
@@ -98,24 +98,28 @@ def test_a_custom_step_may_compute_its_result_after_the_update(tmp_path, reporte
     assert train(late) == train(late.as_traced)
 
 
+def stop_at_traced_order(monkeypatch):
+    monkeypatch.setattr(passes, "PASSES", passes.PASSES[: passes.PASSES.index(passes.keep_traced_forms) + 1])
+
+
 @pytest.mark.extended
-def test_an_int8_program_is_found_as_release_0_5_compiled_it(tmp_path, monkeypatch):
+def test_an_int8_program_is_found_in_its_traced_order(tmp_path, monkeypatch):
     monkeypatch.setattr("solvent.ml.training.precision.int8_programs.MAX_GAS_SHARE", 100)  # the layers are narrow
     bundle = compile_weighted(tmp_path / "today", (0.5, 0.5), matmul="int8", compare=False)
-    with compiling_as_0_5():
-        earlier = compile_weighted(tmp_path / "earlier", (0.5, 0.5), matmul="int8", compare=False)
+    stop_at_traced_order(monkeypatch)
+    earlier = compile_weighted(tmp_path / "earlier", (0.5, 0.5), matmul="int8", compare=False)
     assert bundle.record != earlier.record == bundle.with_program(check_bytes(earlier.record.train).root).record
     assert train(bundle) == train(earlier)
 
 
 @pytest.mark.extended
-def test_an_encoder_has_both_orders_with_and_without_padding(tmp_path):
+def test_an_encoder_has_both_orders_with_and_without_padding(tmp_path, monkeypatch):
     model = given(Encoder(dropout=0.1))
     updates = [[(build_batch(lengths), 1 / 3) for lengths in LENGTHS]] * 2
     config = from_recording(record(updates), model, compute_loss, torch.optim.SGD(model.parameters(), lr=0.1))
     bundle = compile_task(config, tmp_path / "today")
-    with compiling_as_0_5():
-        earlier = compile_task(config, tmp_path / "earlier")
+    stop_at_traced_order(monkeypatch)
+    earlier = compile_task(config, tmp_path / "earlier")
     assert len({form.record.train for form in bundle.forms}) == 4
     found = bundle.with_program(check_bytes(earlier.record.train).root)
     assert found.record == earlier.record

@@ -13,7 +13,6 @@ from torch.utils.checkpoint import checkpoint
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.graph.builder import UnsupportedOperator
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from tests.ml.capture.trace.augmented_model import Augment, Net, X, compile_with
 
 
@@ -86,11 +85,3 @@ def recompute(x: Tensor) -> Tensor:
 @pytest.mark.parametrize("augment", [fork_without_a_draw, recompute])
 def test_restoring_the_generator_is_accepted_if_no_draw_repeats(augment: Augment, tmp_path: Path) -> None:
     assert compile_with(augment, tmp_path, compare=True).compared_steps == 5
-
-
-@pytest.mark.extended
-def test_the_program_of_0_5_0_can_be_compiled_again_and_its_fault_is_noted(tmp_path: Path) -> None:
-    with compiling_as_0_5() as faults:
-        rewinding = compile_with(fork, tmp_path / "rewinding")
-    assert ["rewinds" in fault for fault in faults] == [True]
-    assert rewinding.record.train == compile_with(lambda x: x + torch.rand(4), tmp_path / "plain").record.train

@@ -7,7 +7,6 @@ from torch.nn.functional import l1_loss
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.local import local_job, programs
 
@@ -40,9 +39,3 @@ def compute_first_loss(loss, folder):
 @pytest.mark.parametrize("loss", [weighted, weighted_rows])
 def test_a_weighted_l1_loss_keeps_its_weights(loss, tmp_path):
     assert compute_first_loss(loss, tmp_path) == pytest.approx(loss(torch.zeros(4, 2), Y).item())
-
-
-def test_release_0_5_is_known_to_drop_the_weights(tmp_path):
-    with compiling_as_0_5() as faults:
-        assert compute_first_loss(weighted, tmp_path) == Y.mean().item()
-    assert "l1_loss" in faults[0]

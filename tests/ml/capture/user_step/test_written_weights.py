@@ -14,7 +14,6 @@ from torch.nn.utils import prune
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.graph.builder import UnsupportedOperator
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset
 from tests.ml.capture.training import Trained, train_both
@@ -52,28 +51,19 @@ def decay_buffer(net: Any) -> None:
     net.scale.data = 0.9 * net.scale.data
 
 
-WRITES = [(limit_norm, "`.data`"), (decay_buffer, "`.data`")]
-
-
-@pytest.mark.parametrize(("write", "fault"), WRITES)
-def test_a_write_is_compiled_and_release_0_5_is_known_to_drop_it(write: Write, fault: str, tmp_path: Path) -> None:
-    today = compile_net(write, tmp_path / "today")
-    assert today.compared_steps == 5
-    with compiling_as_0_5() as faults:
-        earlier = compile_net(write, tmp_path / "earlier", compare=False)
-    assert fault in " ".join(faults)
-    assert today.record.train != earlier.record.train
-    assert earlier.record.train == compile_net(id, tmp_path / "plain", compare=False).record.train
+@pytest.mark.parametrize("write", [limit_norm, decay_buffer])
+def test_a_write_is_compiled(write: Write, tmp_path: Path) -> None:
+    written = compile_net(write, tmp_path / "written")
+    assert written.compared_steps == 5
+    assert written.record.train != compile_net(id, tmp_path / "plain", compare=False).record.train
 
 
 def test_a_cast_that_has_nothing_to_do_is_no_write(tmp_path: Path) -> None:
     def cast(net: Any) -> None:
         net.weight.data = net.weight.data.to(torch.float32)
 
-    today = compile_net(cast, tmp_path / "today", compare=False)
-    with compiling_as_0_5() as faults:
-        assert compile_net(cast, tmp_path / "earlier", compare=False).record.train == today.record.train
-    assert not faults
+    plain = compile_net(id, tmp_path / "plain", compare=False)
+    assert compile_net(cast, tmp_path / "cast", compare=False).record.train == plain.record.train
 
 
 @pytest.mark.filterwarnings("ignore:.*weight_norm.*deprecated")
@@ -97,22 +87,14 @@ def test_a_write_into_a_frozen_parameter_is_kept(write: Write) -> None:
         )
 
     capture(Net(write)).assert_close()
-    with compiling_as_0_5() as faults:
-        assert capture(Net(write)).state["model.frozen"] == 1
-    assert "writes into frozen" in faults[0]
-    with compiling_as_0_5() as faults:
-        capture(Net(id)).assert_close()
-    assert not faults
 
 
-def test_release_0_5_kept_all_writes_if_a_trained_weight_was_written_in_place(tmp_path: Path) -> None:
+def test_an_assignment_is_kept_beside_a_write_in_place(tmp_path: Path) -> None:
     def write(net: Any) -> None:
         net.weight.data.clamp_(-0.3, 0.3)
         decay_buffer(net)
 
-    with compiling_as_0_5() as faults:
-        assert compile_net(write, tmp_path).compared_steps == 5
-    assert not faults
+    assert compile_net(write, tmp_path).compared_steps == 5
 
 
 def test_an_assignment_after_the_use_is_refused_by_name(tmp_path: Path) -> None:

@@ -12,7 +12,6 @@ from torch import Tensor, nn
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.capture.release_0_5 import compiling_as_0_5
 from solvent.ml.capture.user_step.eager import Training
 from solvent.ml.capture.user_step.objective import find_objective
 from solvent.ml.capture.validate.diagnosis import find_frozen
@@ -80,10 +79,8 @@ def diagnose(rest: Rest) -> str | None:
         (skip_without_either, "cannot skip an update"),
     ],
 )
-def test_a_condition_is_named_today_and_passes_the_check_of_0_5_0(rest: Rest, words: str) -> None:
+def test_a_condition_is_named(rest: Rest, words: str) -> None:
     assert words in str(diagnose(rest))
-    with compiling_as_0_5():
-        assert diagnose(rest) is None
 
 
 def test_an_assertion_is_accepted() -> None:

@@ -105,7 +105,7 @@ OF_THE_LOSS = ("compute_loss", "training_step")
 BEFORE_BATCH = ("on_step_begin", "on_substep_end")
 """The events that directly precede a call of ``training_step``."""
 ENABLING_CHECKPOINTING = ("activation_checkpointing_enable", "gradient_checkpointing_enable")
-"""The model's method that a trainer calls for activation checkpointing, and its name in earlier releases."""
+"""The model's method that a trainer calls for activation checkpointing, and its former name in Transformers."""
 BY_METRIC = ("ReduceLROnPlateau", "GreedyLR")
 """The schedulers that follow the evaluation."""
 

@@ -22,7 +22,7 @@ REFUSED_TRAINERS = {
     "IWOPDTrainer": GENERATES,
     "SDFTTrainer": GENERATES,
     "SDPOTrainer": GENERATES,
-    # Only earlier releases of TRL have these.
+    # TRL has since removed these.
     "PPOTrainer": GENERATES,
     "A2POTrainer": GENERATES,
     "SSDTrainer": GENERATES,

@@ -1,16 +1,16 @@
-"""The samples that release 0.2.0 read from a loader whose batches are now recorded, to recognise its tasks.
+"""Fixed samples from loaders whose ``collate_fn`` pads each batch to its own length.
 
-It shuffled the samples of any loader. A ``collate_fn`` got each sample together with the longest of all, and padded it.
+That function gets each sample together with the longest of all, and so pads them all alike.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence, Sized
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
-from torch.utils.data import DataLoader, RandomSampler, SequentialSampler, SubsetRandomSampler, default_collate
+from torch.utils.data import DataLoader, default_collate
 from torch.utils.data import Dataset as TorchDataset
 
 from solvent.ml.samples.collating import Collated
@@ -18,18 +18,7 @@ from solvent.ml.samples.sample_fields import Array, fields_of
 from solvent.ml.samples.torch_data import unwrap_loader
 
 
-def count_released(loader: Any) -> int:
-    """Return the number of samples that 0.2.0 read from a loader; 0 if it refused the loader, or this is none."""
-    if not isinstance(loader, DataLoader) or loader.batch_size is None or not isinstance(loader.dataset, Sized):
-        return 0
-    sampler = loader.sampler
-    if type(sampler) is SubsetRandomSampler:
-        return len(sampler)
-    is_shuffle = isinstance(sampler, RandomSampler) and not sampler.replacement
-    return len(loader.dataset) if is_shuffle or isinstance(sampler, SequentialSampler) else 0
-
-
-def as_released(*splits: Any) -> list[Any]:
+def pad_splits(*splits: Any) -> list[Any]:
     """Replace each loader that has a ``collate_fn`` by its padded samples."""
     has_collate = [isinstance(split, DataLoader) and split.collate_fn is not default_collate for split in splits]
     collated = {place: unwrap_loader(split) for place, split in enumerate(splits) if has_collate[place]}
