@@ -87,6 +87,13 @@ def test_a_lie_that_was_once_verified_is_not(lab: Lab, lie: str) -> None:
     assert judgement.output.code != 0
 
 
+@pytest.mark.thorough
+@pytest.mark.parametrize("deed", ["false last step", "other first weights", "false rows"])
+def test_a_lie_gains_nothing_from_hiding_its_compiler(lab: Lab, deed: str) -> None:
+    case = Case("both", deed, removed="environment", options=Options("training", replay="all"))
+    assert judge(lab, case).faults == []
+
+
 @pytest.mark.thorough(except_cases=["type"])
 @pytest.mark.parametrize("stripped", STRIPPED)
 def test_a_chains_certificate_without_its_evidence_fails_although_it_replays(lab: Lab, stripped: str) -> None:

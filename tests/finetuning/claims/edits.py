@@ -205,6 +205,7 @@ def remove_evidence(world: World, folder: Path, removed: str) -> None:
         shutil.rmtree(folder / "evaluations")
     patterns = {"scalars": "scalars.bin", "tokenizer": "tokenizer.json", "results": "evaluations/*.bin"}
     patterns |= {"inputs": f"{input_files.FOLDER}/*", "rows": f"{input_files.FOLDER}/data-*"}
+    patterns["environment"] = f"{input_files.FOLDER}/environment-*"
     for path in folder.glob(patterns[removed]) if removed in patterns else ():
         path.unlink()
     reductions: dict[str, Callable[[Evidence], Evidence]] = {

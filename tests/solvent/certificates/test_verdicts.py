@@ -22,6 +22,8 @@ from solvent.cli.verify import command
 from solvent.formats.model_format import ADAPTER_FILE, ALTERED_MODEL, ModelFormat
 from solvent.ml.certificates import formats
 from solvent.ml.training.bundle import COMPANIONS, FEATURES_FIELD, FORMAT_FILE
+from solvent.ml.training.environment import Environment
+from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
 from solvent.runtime import codec
 from solvent.runtime.crypto import to_ss58
@@ -47,7 +49,10 @@ def complete(dev: Settled, tmp_path_factory: pytest.TempPathFactory) -> Settled:
     task_id = dev.site.settle_with(FORMAT, PLAN._replace(salt=30))
     folder = tmp_path_factory.mktemp("complete") / "model"
     write_texts(folder.with_name("model-task") / COMPANIONS, TOKENIZER)
-    return Settled(dev.site, task_id, dev.site.certify(task_id, folder))
+    dev.site.certify(task_id, folder)
+    (folder / input_files.FOLDER).mkdir(parents=True)
+    input_files.write_environment(folder, task_id, Environment.of_process(1))
+    return Settled(dev.site, task_id, folder)
 
 
 def test_each_verdict_has_its_first_line_and_exit_code(complete: Settled, tmp_path: Path) -> None:

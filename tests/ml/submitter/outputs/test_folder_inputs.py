@@ -177,12 +177,12 @@ def test_every_shard_gets_its_rows_although_its_copy_of_them_was_deleted(noteboo
     assert all(read_samples(FOLDER, spec) for spec in notebook.tasks.values())
 
 
-def test_nothing_of_a_private_task_is_written(notebook: Notebook, capsys: pytest.CaptureFixture[str]) -> None:
+def test_no_input_of_a_private_task_is_written(notebook: Notebook, capsys: pytest.CaptureFixture[str]) -> None:
     readers = tuple(to_ss58(account(who)) for who in (SOLVER, VERIFIER))
     notebook.site.market.run(lambda: notebook.site.market.number > 6)  # until the workers have registered
     train(notebook, include_data=True, request=replace(notebook.terms["request"], readers=readers))
     assert "no inputs of 1 private task" in capsys.readouterr().out
-    assert not (FOLDER / "reproduce").exists()
+    assert [path.name.partition("-")[0] for path in (FOLDER / "reproduce/inputs").iterdir()] == ["environment"]
 
 
 @pytest.mark.parametrize("keywords", [{"include_data": "false"}, {"include_data": True, "certify": None}])
