@@ -154,7 +154,6 @@ ROOMS: dict[str, tuple[str, ...]] = {
     ),
     "ml/submitter": (
         "errors.py",
-        "compiler_version.py",
         "migrations.py",
         "plan.py",
         "retry.py",

@@ -12,7 +12,7 @@ from solvent.certificates import Verified
 from solvent.certificates.claims import Doubt
 from solvent.certificates.records import SettledTask
 from solvent.ml.certificates.parts import list_parts
-from solvent.ml.training.environment import COMPILER_VERSION
+from solvent.ml.training import compiler_version
 from solvent.ml.training.saved_models.input_files import read_environment
 from solvent.version import VERSION
 
@@ -29,7 +29,7 @@ def describe_other_compiler(folder: Path, parts: Sequence[SettledTask]) -> str:
             f"the publisher's may give another task. {ADVICE}"
         )
     for environment in filter(None, stated):
-        if (environment.release, environment.compiler) != (VERSION, COMPILER_VERSION):
+        if (environment.release, environment.compiler) != (VERSION, compiler_version.CURRENT):
             return f"The publisher names Solvent {environment.release}, whose compiler may give another task. {ADVICE}"
     return ""
 

@@ -31,7 +31,6 @@ from solvent.extrinsics.arguments import require_seed
 from solvent.keys import ProxySeed, account_of, seed_of
 from solvent.machine.directories import data_path
 from solvent.ml.progress import stage
-from solvent.ml.submitter import compiler_version
 from solvent.ml.submitter.accounting.journal import (
     BEFORE_THE_RUN,
     DEFAULT_PRICED,
@@ -72,6 +71,7 @@ from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
 from solvent.ml.submitter.tasks.results import PROVEN, Trained
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import is_url, keep_bundle, kept_bundle, open_compiled
+from solvent.ml.training import compiler_version
 from solvent.proven import expect_development_chain
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks

@@ -10,11 +10,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from solvent.ml.training import compiler_version
 from solvent.ml.training.tensors import ArtifactError
 from solvent.version import VERSION
 
-COMPILER_VERSION = 1
-"""Raise it when a script or task file that compiled before gives another program, other data or other first weights."""
 LIBRARIES = {
     "PIL": "pillow",
     "accelerate": "accelerate",
@@ -46,7 +45,7 @@ class Environment:
 
     threads: int
     versions: Mapping[str, str]
-    compiler: int = COMPILER_VERSION
+    compiler: int = compiler_version.CURRENT
 
     @property
     def release(self) -> str | None:
@@ -74,7 +73,7 @@ class Environment:
             raise ArtifactError(f"`versions` must be an object with at most {MAX_VERSIONS} entries")
         if not all(isinstance(text, str) and WORD.fullmatch(text) for text in (*versions, *versions.values())):
             raise ArtifactError("`versions` must hold only names of packages and version numbers")
-        compiler = document.get("compiler", 1)  # release 0.7.0 has the first, and stored no number
+        compiler = document.get("compiler", 3)  # that of release 0.7.0, which stored no number
         if type(compiler) is not int:
             raise ArtifactError("`compiler` must be an integer")
         return cls(threads, versions, compiler)

@@ -6,7 +6,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from solvent.ml.submitter import Request, compiler_version
+from solvent.ml.submitter import Request
+from solvent.ml.training import compiler_version
 
 
 @dataclass(frozen=True)

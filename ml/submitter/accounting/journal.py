@@ -19,12 +19,12 @@ import msgspec
 from solvent.machine.directories import data_path
 from solvent.machine.file_locks import lock_file
 from solvent.ml.submitter import migrations
-from solvent.ml.submitter.compiler_version import UNKNOWN
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, NewerFormat, RunBusy
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.plan import Plan, Round
 from solvent.ml.submitter.request import DefaultPricedRequest, Request
 from solvent.ml.submitter.tasks.task_files import Hosting
+from solvent.ml.training.compiler_version import UNKNOWN
 from solvent.runtime import codec
 from solvent.runtime.pallets.tasks import TaskSpec
 

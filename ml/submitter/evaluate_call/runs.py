@@ -19,7 +19,6 @@ from solvent.development import is_own_chain
 from solvent.formats.evaluation_format import TABLE_PREFIX
 from solvent.keys import account_of
 from solvent.machine.directories import data_path
-from solvent.ml.submitter import compiler_version
 from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, list_runs, locked
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.inputs.equivalence import have_same_shapes
@@ -31,6 +30,7 @@ from solvent.ml.submitter.tasks.private_tasks import describe_readers, resolve_a
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.confirmation import FULL_ASSURANCE, describe_obstacle
 from solvent.ml.submitter.train_call.reuse.stored_tasks import describe_task, is_in_series, read_live_task
+from solvent.ml.training import compiler_version
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.proof import state_layout
 from solvent.runtime.codec import encode

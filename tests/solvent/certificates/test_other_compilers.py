@@ -13,15 +13,15 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.verify import command
-from solvent.ml.certificates import other_compilers
 from solvent.ml.submitter.tasks import task_files
-from solvent.ml.training.environment import COMPILER_VERSION
+from solvent.ml.training import compiler_version
 from solvent.version import VERSION
 from tests.compat.surface import DATA
 from tests.solvent.certificates.scripts import check, publish
 from tests.solvent.certificates.verifying import capture_here, list_standings
 from tests.support.archives import extract_tar
 from tests.support.notebook import Notebook
+from tests.support.releases import raise_compiler_version
 
 pytestmark = pytest.mark.extended
 NAMED = {
@@ -80,7 +80,7 @@ def verify_released(release: str, scratch: Path, change: tuple[str, str], *optio
 def test_the_folder_of_an_earlier_compiler_is_not_confirmed(
     release: str, change: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(other_compilers, "COMPILER_VERSION", COMPILER_VERSION + 1)
+    raise_compiler_version(monkeypatch)
     document = verify_released(release, tmp_path, CHANGES[change])
     assert (document["verdict"], list_standings(document)["training"]) == ("unconfirmed", "publisher"), document
     assert NAMED[release] in document["error"]
@@ -88,7 +88,7 @@ def test_the_folder_of_an_earlier_compiler_is_not_confirmed(
 
 @pytest.mark.thorough
 def test_an_earlier_compiler_excuses_nothing_that_agrees(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(other_compilers, "COMPILER_VERSION", COMPILER_VERSION + 1)
+    raise_compiler_version(monkeypatch)
     document = verify_released("0.7.0", tmp_path, ("", ""), "--replay", "all")
     assert (document["verdict"], list_standings(document)["training"]) == ("verified", "checked"), document
 
@@ -119,7 +119,7 @@ def state(**fields: object) -> None:
 def test_a_difference_refutes_only_a_folder_of_the_running_compiler(published: Notebook, file: str) -> None:
     document = check(published, file)
     assert document["verdict"] == "failed", document
-    state(compiler=COMPILER_VERSION - 1)
+    state(compiler=compiler_version.CURRENT - 1)
     document = check(published, file)
     assert document["verdict"] == "unconfirmed", document
     assert f"names Solvent {VERSION}" in document["error"]

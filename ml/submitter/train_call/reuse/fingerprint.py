@@ -21,11 +21,11 @@ from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.operation_digest import digest_operations
 from solvent.ml.progress import stage
-from solvent.ml.submitter import compiler_version
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.tasks.task_files import ROOT
 from solvent.ml.submitter.train_call.reuse.request_text import describe_terms
 from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
+from solvent.ml.training import compiler_version
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset
 from solvent.runtime.pallets.tasks.programs import check_bytes

@@ -21,7 +21,6 @@ from typing import Any
 from solvent.keys import account_of
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
 from solvent.ml.capture.user_step.wrappers import unwrap
-from solvent.ml.submitter import compiler_version
 from solvent.ml.submitter.accounting.journal import Journal, list_runs, read_plan
 from solvent.ml.submitter.plan import Stops
 from solvent.ml.submitter.run import Run
@@ -36,6 +35,7 @@ from solvent.ml.submitter.train_call.optimizer_state import (
 from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, Fingerprint, take_fingerprint
 from solvent.ml.submitter.train_call.reuse.stored_tasks import describe_task, read_fingerprint, read_live_task
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
+from solvent.ml.training import compiler_version
 from solvent.runtime.errors import SolventError
 from solvent.terminal import print_line
 

@@ -1,7 +1,7 @@
-"""The version of the way in which a user's code becomes a task. Fingerprints and journals record it.
+"""The version of the way in which a user's code becomes a task. Fingerprints, journals and bundles record it.
 
 Within one version, a call that differs from a paid task is another training. Across versions that proves nothing, so
-the call asks before it pays.
+the call asks before it pays, and `solvent verify` doubts a folder instead of refuting it.
 """
 
 CURRENT = 3
