@@ -41,12 +41,13 @@ def answer_options(
                 from solvent.ml.certificates.task_checks import check_task
 
                 outcome = check_task(verified, options, Path(scratch))
+            if not outcome.has_changed_folder:
+                with suppress(NotChecked):  # an environment that was not downloaded
+                    name_other_compilers(verified, verified.findings.doubts[known_doubts:])
             for doubt in failure.doubts:
                 verified.findings.doubt(_name_unchecked(verified, options), doubt.reason)
         if outcome.has_changed_folder:
             return {}
-        with suppress(NotChecked):  # an environment that was not downloaded
-            name_other_compilers(verified, verified.findings.doubts[known_doubts:])
         measured = dict(outcome.measured)
         if options.replay:
             if replayed := replay_folder(verified, options, outcome, on_plan, on_loss=on_loss):

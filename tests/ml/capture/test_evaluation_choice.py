@@ -68,12 +68,11 @@ def test_the_loss_of_a_training_names_the_output() -> None:
     assert config.output == "1"
 
 
-def test_the_conventional_pair_is_bound_alike_with_and_without_a_loss() -> None:
+def test_the_conventional_pair_names_no_output() -> None:
     rows = make_rows()
     config = describe_evaluation(with_loss(lambda a, _, y, __: functional.cross_entropy(a, y)), rows)
-    plain = describe_evaluation(Heads(lambda a, *_: a), (rows["x"], rows["labels"]))
-    assert config.output is plain.output is None
-    assert config.rows.data.root == plain.rows.data.root
+    assert config.output is None
+    assert config.rows.data.fields[config.target].tolist() == rows["labels"].tolist()
 
 
 @pytest.mark.parametrize(

@@ -99,7 +99,8 @@ def test_only_files_that_no_loader_reads_are_harmless_and_all_are_listed(complet
     folder = complete.copy(tmp_path / "model")
     write_texts(folder, dict.fromkeys(HARMLESS.split(), ""))
     document = verify(complete.site, folder)
-    assert (document["ok"], document["harmless"]) == (True, sorted([CARD_FILE, *HARMLESS.split()]))
+    written = [CARD_FILE, input_files.name_environment(complete.task)]
+    assert (document["ok"], document["harmless"]) == (True, sorted([*written, *HARMLESS.split()]))
     write_texts(folder, dict.fromkeys([*DANGEROUS.split(), "a.png\n"], ""))
     (folder / "tokenizer.json").mkdir()
     (folder / "link.png").symlink_to(folder / "assets")

@@ -40,7 +40,7 @@ def training_step(model: Any, loss: Any, optimizer: Any, x: Any, y: Any) -> None
 
 
 def test_new_settings_start_with_the_prefix() -> None:
-    facts = load_surface("0.2.0")["exact"]
+    facts = load_surface("0.7.0")["exact"]
     released = {name.split()[-1] for name in facts if name.startswith("task file setting ")}
     assert {*RESERVED, *SHARED} == released, f"these lists are closed: start a new setting with {PREFIX}"
     new = find_settings(Path(task_file.__file__).parent) - released
