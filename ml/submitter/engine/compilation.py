@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
-from solvent.ml.submitter import compiler_version
 from solvent.ml.submitter.accounting.journal import Journal, find_run
 from solvent.ml.submitter.engine.builder import Compile
 from solvent.ml.submitter.engine.cache_limit import prune_weights, read_limit
@@ -19,6 +18,7 @@ from solvent.ml.submitter.pricing.offer import drop_reports_if_needed, widen_if_
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import log, patiently
 from solvent.ml.submitter.tasks.task_files import compile_into, settle_folder
+from solvent.ml.training import compiler_version
 from solvent.runtime.pallets.tasks import TASKS
 
 if TYPE_CHECKING:

@@ -42,7 +42,8 @@ def training_step(model: Any, loss: Any, optimizer: Any, x: Any, y: Any) -> None
 def test_new_settings_start_with_the_prefix() -> None:
     facts = load_surface("0.7.0")["exact"]
     released = {name.split()[-1] for name in facts if name.startswith("task file setting ")}
-    assert {*RESERVED, *SHARED} == released, f"these lists are closed: start a new setting with {PREFIX}"
+    plain = {name for name in released if not name.startswith(PREFIX)}
+    assert {*RESERVED, *SHARED} == plain, f"these lists are closed: start a new setting with {PREFIX}"
     new = find_settings(Path(task_file.__file__).parent) - released
     assert all(name.startswith(PREFIX) for name in new), f"start with {PREFIX}: {new}"
 
