@@ -8,6 +8,7 @@ from typing import Any
 from solvent.cli.output import warn
 from solvent.connection.endpoint import Endpoint
 from solvent.connection.failover import FAILURES
+from solvent.times import show_duration
 
 
 def warn_if_behind(node: Endpoint) -> None:
@@ -31,15 +32,8 @@ def _describe_lag(node: Endpoint) -> str:
     age = sync["staleSeconds"]  # the node's clock decides, so a wrong one here causes no warning
     if best and age is not None:
         cause = "" if health["peers"] else ", and has no peers"
-        return f"is at block {best:,}, which is {_format_age(age)} old{cause}"
+        return f"is at block {best:,}, which is {show_duration(age)} old{cause}"
     return f"is syncing, at block {best:,}" if health["isSyncing"] else ""
-
-
-def _format_age(seconds: int) -> str:
-    for unit, size in (("days", 86_400), ("hours", 3600), ("minutes", 60)):
-        if seconds >= 2 * size:
-            return f"{seconds // size} {unit}"
-    return f"{seconds} seconds"
 
 
 def read_indexed_from(answer: dict[str, Any]) -> int:

@@ -1,4 +1,4 @@
-"""Formatting of block times and estimated durations."""
+"""Formatting of block times and durations."""
 
 from __future__ import annotations
 
@@ -17,9 +17,15 @@ def show_moment(block: int, milliseconds: int | None) -> str:
     return moment.strftime("%H:%M" if moment.date() == date.today() else "%Y-%m-%d %H:%M")
 
 
-def show_duration(seconds: int) -> str:
-    """Format an estimate in the largest unit that fits twice, such as ``about 90 minutes``."""
-    for unit_seconds, unit in ((DAY, "days"), (HOUR, "hours"), (MINUTE, "minutes")):
+def show_duration(seconds: float) -> str:
+    """Format a duration in the largest unit that fits twice, such as ``90 minutes`` or ``0.4 seconds``."""
+    for unit_seconds, unit in ((DAY, "days"), (HOUR, "hours"), (MINUTE, "minutes"), (1, "seconds")):
         if seconds >= 2 * unit_seconds:
-            return f"about {round(seconds / unit_seconds):,} {unit}"
-    return "about 2 minutes" if seconds >= 90 else "about a minute"
+            return f"{int(seconds / unit_seconds + 0.5)} {unit}"
+    rounded = round(seconds, 1)
+    return "1 second" if rounded == 1 else f"{rounded:g} seconds"
+
+
+def show_estimate(seconds: int) -> str:
+    """Format a wait no finer than in minutes, so that a status line does not change with every block."""
+    return f"about {show_duration(max(seconds, 2 * MINUTE))}" if seconds >= 90 else "about a minute"

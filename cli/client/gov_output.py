@@ -15,9 +15,9 @@ from solvent.runtime.pallets.democracy.storage import ReferendumBegan
 from solvent.runtime.pallets.democracy.threshold import PERIODS
 from solvent.runtime.pallets.governance import FIGURES
 from solvent.runtime.pallets.governance.locks import CANDIDACY
+from solvent.times import show_duration
 
 E = TypeVar("E")
-TIME_UNITS = ((86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second"))
 THRESHOLDS = {
     "approve": "a supermajority that grows as turnout falls",
     "majority": "a simple majority",
@@ -39,10 +39,7 @@ class Clock:
 
     def span(self, blocks: int) -> str:
         """Format the approximate duration of a number of blocks."""
-        seconds = blocks * self.milliseconds // 1_000
-        size, name = next((unit for unit in TIME_UNITS if seconds >= 2 * unit[0]), TIME_UNITS[-1])
-        count = (seconds + size // 2) // size
-        return f"{count} {name}{'' if count == 1 else 's'}"
+        return show_duration(blocks * self.milliseconds // 1_000)
 
     def until(self, height: int | str) -> str:
         """Format the time until a height: ``in 2 minutes``, or ``now``."""

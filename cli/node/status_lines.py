@@ -6,6 +6,7 @@ import time
 
 from solvent.chain.sync.block_sync import SyncState
 from solvent.cli.output import say
+from solvent.times import show_duration
 
 STATUS_SECONDS = 5.0
 
@@ -46,12 +47,4 @@ def describe_sync(state: SyncState) -> str:
     if state.remaining_seconds is None:
         return stages[state.stage]
     scope = "" if state.stage == "blocks" else " in this stage"
-    return f"{stages[state.stage]}, about {_format_duration(state.remaining_seconds)} left{scope}"
-
-
-def _format_duration(seconds: float) -> str:
-    if seconds < 90:
-        return f"{max(seconds, 1):.0f} s"
-    if seconds < 90 * 60:
-        return f"{seconds / 60:.0f} min"
-    return f"{seconds / 3600:.1f} h"
+    return f"{stages[state.stage]}, about {show_duration(max(state.remaining_seconds, 1))} left{scope}"

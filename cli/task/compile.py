@@ -12,7 +12,7 @@ from click import option
 
 from solvent.cli.output import explain, print_json, print_table, say
 from solvent.cli.paths import UserPath
-from solvent.cli.task.local import capture_options, describe_seconds
+from solvent.cli.task.local import capture_options
 from solvent.cli.task.options import JSON, VERBOSE, ExistingPath
 from solvent.cli.task.report import say_compiled
 from solvent.machine.sizes import format_size
@@ -27,6 +27,7 @@ from solvent.runtime.pallets.tasks import Options
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.releases.versions import newest_version
 from solvent.runtime.vm.schedule import prefers_recomputation
+from solvent.times import show_duration
 
 
 @click.command("compile")
@@ -65,7 +66,7 @@ def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **o
         ["program", f"{outline.program_bytes:,} bytes, and {outline.init_bytes:,} for initialization"],
         ["memory of a step", f"{format_size(outline.memory)}, of which the state is {format_size(outline.state)}"],
         ["updates", f"{updates:,}"],
-        ["time on one core", f"about {describe_seconds(outline.seconds)}, {time_source}"],
+        ["time on one core", f"about {show_duration(outline.seconds)}, {time_source}"],
     ]
     if verbose:
         rows += [

@@ -39,14 +39,6 @@ device_options = combine(
 )
 
 
-def describe_seconds(seconds: float) -> str:
-    """Format a duration in the largest unit of which it has at least two."""
-    for unit, size in (("hours", 3600), ("minutes", 60), ("seconds", 1)):
-        if seconds >= 2 * size:
-            return f"{seconds / size:.0f} {unit}"
-    return f"{seconds:.1f} seconds"
-
-
 @contextmanager
 def opened(program: Path | str, **options: Any) -> Iterator[Bundle]:
     """Compile or open a task in a temporary folder. The ``options`` are those of `open_task`."""

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 
 from solvent.cli.output import explain, print_json, print_table, say, show_amount
 from solvent.cli.task.curves import draw_curves
-from solvent.cli.task.local import describe_seconds
 from solvent.cli.task.report import FULL_ASSURANCE, describe_price, pluralize
 from solvent.development import is_own_chain
 from solvent.errors import RpcFailed, UnknownTask
@@ -31,6 +30,7 @@ from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.times import show_duration
 
 if TYPE_CHECKING:
     from solvent.ml.workloads.round_schedule import RoundSchedule
@@ -112,8 +112,8 @@ def _show_shards(run: Run, course: RoundSchedule, allowlist: tuple[bytes, ...] |
     advice = ": this training is faster without --parallel" if single_seconds <= seconds else ""
     explain(
         f"{solvers} {pluralize(solvers, 'solver')} can take these tasks now{turns}. At their prices it would cost "
-        f"about {show_amount(fee)} plus fees, and take about {describe_seconds(seconds)}. A single solver would "
-        f"take about {describe_seconds(single_seconds)}{advice}."
+        f"about {show_amount(fee)} plus fees, and take about {show_duration(seconds)}. A single solver would "
+        f"take about {show_duration(single_seconds)}{advice}."
     )
 
 

@@ -19,13 +19,14 @@ from solvent.cli.options import NODE_URL
 from solvent.cli.output import print_json, say, warn
 from solvent.cli.paths import UserPath
 from solvent.cli.task import options as shared
-from solvent.cli.task.local import capture_options, describe_seconds, device_options, opened
+from solvent.cli.task.local import capture_options, device_options, opened
 from solvent.cli.task.options import JSON, OUTPUT_FILE, SECTIONS, ExistingPath
 from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.inputs.local_start import choose_local_start
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.pricing.task_terms import cheapest_interval
+from solvent.times import show_duration
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.tasks.local_results import LocalResult
@@ -119,7 +120,7 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
         diverged_loss = losses[diverged_step - course.first_step]
         say(f"The training diverged: from step {diverged_step} on, the loss is {diverged_loss}.")
         say("Lower the learning rate, or clip the gradients with CLIP_NORM.")
-    say(f"{len(losses):,} steps in {describe_seconds(seconds)}; loss from {first_loss:.4f} to {last_loss:.4f}.")
+    say(f"{len(losses):,} steps in {show_duration(seconds)}; loss from {first_loss:.4f} to {last_loss:.4f}.")
     if accuracy is not None:
         say(f"Test accuracy {accuracy:.1%}.")
     if out:

@@ -17,6 +17,7 @@ from solvent.ml.samples.sample_fields import Array
 from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.large_arrays import LARGE
 from solvent.terminal import print_line
+from solvent.times import show_duration
 
 NOTABLE_BYTES = 10**9
 """The size from which a recording's estimate gets a line of its own."""
@@ -85,8 +86,7 @@ class Forecast:
                     f"{self._folder}, where {format_size(self._free_bytes)} are free."
                 )
         seconds = (monotonic() - self._first_update_time) / (updates - 1) * (total - updates)
-        remaining = f"{seconds / 60:,.0f} min" if seconds >= 100 else f"{seconds:.0f} s"
-        return f"about {format_size(estimate)}, {remaining} left"
+        return f"about {format_size(estimate)}, {show_duration(seconds)} left"
 
     def _validate_space(self, total: int, updates: int, recorded_bytes: int) -> None:
         field_totals = (size * total for size in self._field_bytes.values())

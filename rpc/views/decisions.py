@@ -17,8 +17,7 @@ from solvent.runtime.pallets.payments import Pay
 from solvent.runtime.parameters import PARTS, TOKEN
 from solvent.runtime.releases.versions import as_of, describe_version, resolve
 from solvent.runtime.state import State
-
-_SPANS = ((86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second"))
+from solvent.times import show_duration
 
 
 def show_decimal(value: int, unit: int) -> str:
@@ -35,9 +34,7 @@ def show_amount(units: int) -> str:
 def show_blocks(state: State, blocks: int) -> str:
     """Format a number of blocks with their approximate duration."""
     seconds = blocks * system.parameters(state).block.slot_milliseconds // 1_000
-    size, name = next(((size, name) for size, name in _SPANS if seconds >= 2 * size), _SPANS[-1])
-    count = (seconds + size // 2) // size
-    return f"{blocks:,} block{'' if blocks == 1 else 's'} ({count} {name}{'' if count == 1 else 's'})"
+    return f"{blocks:,} block{'' if blocks == 1 else 's'} ({show_duration(seconds)})"
 
 
 def show_value(state: State, unit: str, value: int) -> str:

@@ -61,7 +61,7 @@ def test_the_remaining_time_allows_for_a_moving_target_and_ends_with_the_progres
     report(chain, peer=6200)
     watch.look(START + 10)
     assert watch.get_state(START + 10).is_advancing
-    assert describe_sync(watch.get_state(START + 10)) == "syncing to #6200, about 10 min left"
+    assert describe_sync(watch.get_state(START + 10)) == "syncing to #6200, about 10 minutes left"
 
     later = START + 10 + WINDOW_SECONDS
     watch.look(later)

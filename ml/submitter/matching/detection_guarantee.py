@@ -17,7 +17,7 @@ from solvent.runtime.pallets.tasks import Assurance, Estimate, Options, TaskSpec
 from solvent.runtime.pallets.tasks.assurance import compute_deterred_value
 from solvent.runtime.pallets.tasks.pricing import coverage_of
 from solvent.runtime.pallets.tasks.stakes import detection_of_one
-from solvent.times import show_duration
+from solvent.times import show_estimate
 
 FROZEN_CONDITION = (
     "The frozen weights are too large to be demanded from the solver. So the audit needs them from their hub, your URL "
@@ -155,7 +155,7 @@ class Guarantee:
     def _describe_wait(self) -> str:
         floor = show_amount(self.requirements.pool_stake, "up")
         safe_stake = show_amount(self.safe_stake, "up")
-        longest_wait = show_duration(self.wait_seconds)
+        longest_wait = show_estimate(self.wait_seconds)
         sentences = []
         if self.shrunk_risk.detection:
             shrunk = self._describe_risk(self.shrunk_risk)

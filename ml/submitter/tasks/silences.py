@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from solvent.client import Client
 from solvent.errors import RpcFailed
-from solvent.times import show_duration, show_moment
+from solvent.times import show_estimate, show_moment
 
 
 @dataclass(frozen=True)
@@ -24,7 +24,7 @@ class Silence:
 
     def __str__(self) -> str:
         silent = f"{self.role} silent since {show_moment(self.since_block, self.since_time)}"
-        time_left = show_duration(self.seconds_left)
+        time_left = show_estimate(self.seconds_left)
         if self.outlook == "replacement":
             when = f"in {time_left}" if self.seconds_left else "at the chain's next check"
             return f"{silent}; replaced {when} if another is online"
