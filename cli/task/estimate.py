@@ -37,7 +37,7 @@ def estimate(file: Path | str, url: str, as_json: bool, verbose: bool, **options
         require_known_first_step(client, bundle, request.start)
         offer = make_offer(client, bundle, request)
         allowlist = resolve_allowlist(client, request.readers)
-        fees = estimate_fees(client, request, offer.bundle, offer.bundle.record.init, options=offer.options)
+        fees = estimate_fees(client, request, offer.spec, offer.bundle, offer.bundle.record.init, options=offer.options)
         maximum = offer.estimate.escrow + fees
         if as_json:
             print_json(offer_document(offer, allowlist, maximum, request))

@@ -110,7 +110,7 @@ class _SnapshotWithFlag(codec.Record, tag="WorkerSnapshot"):
 def migrate_worker_snapshot(data: bytes) -> bytes:
     """Return the encoding of a snapshot in today's layout. Any other bytes are returned as they are."""
     try:
-        snapshot = codec.decode(data, _SnapshotWithFlag, len(data))
+        snapshot: _SnapshotWithFlag = codec.decode(data, _SnapshotWithFlag, len(data))
     except CodecError:
         return data
     return codec.encode(("WorkerSnapshot", snapshot.entries, snapshot.submitter))

@@ -178,7 +178,15 @@ class ShardBuilder(Builder):
             shards = 1 if self.course.scheme.is_start(len(done)) else self.course.scheme.shards
             offer = make_offer(self.client, bundle, request, self.worker_snapshot)
             fees = estimate_fees(
-                self.client, request, self.bundle, init, shards, traces, offer.options, is_proxy=self.is_proxy
+                self.client,
+                request,
+                offer.spec,
+                self.bundle,
+                init,
+                shards,
+                traces,
+                offer.options,
+                is_proxy=self.is_proxy,
             )
             self._prices[kind] = offer, fees
         return self._prices[kind]

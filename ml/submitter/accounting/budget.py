@@ -28,6 +28,7 @@ from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes, state_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.size_limits import sealed_sizes
+from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
 from solvent.runtime.releases.versions import as_of
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
@@ -218,6 +219,7 @@ def _price_placement(client: Client, call: tasks.PlaceData) -> int:
 def estimate_fees(  # noqa: PLR0913 - all that decides the fees
     client: Client,
     request: Request,
+    spec: tasks.TaskSpec,
     bundle: Bundle,
     init: bytes,
     shards: int = 1,
@@ -237,7 +239,7 @@ def estimate_fees(  # noqa: PLR0913 - all that decides the fees
     network = client.read(system.PARAMETERS)
     train = bundle.record.train
     start_sizes = [tensor_type.bytes for _, _, tensor_type in check_bytes(init or train).start_state]
-    calls = [*other_calls, measure_submission(client, request, train, init, len(start_sizes), options)]
+    calls = [*other_calls, measure_submission(client, request, spec, train, init, len(start_sizes), options)]
 
     urls_length = _measure_urls(request.hosting)
     if urls_length:
@@ -259,12 +261,19 @@ def estimate_naming_fee(client: Client, is_proxy: bool) -> int:
 
 
 def measure_submission(
-    client: Client, request: Request, train: bytes, init: bytes, start_tensors: int, options: tasks.Options
+    client: Client,
+    request: Request,
+    spec: tasks.TaskSpec,
+    train: bytes,
+    init: bytes,
+    start_tensors: int,
+    options: tasks.Options,
 ) -> tuple[int, int]:
     """Return the most bytes and weight of the call that submits a task with these programs."""
-    placeholder = tasks.Submit(bytes(SPEC_BYTES), train, init, (bytes(32),) * start_tensors)
+    placeholder = tasks.Submit(encode(spec).ljust(SPEC_BYTES), train, init, (bytes(32),) * start_tensors)
     length = len(encode(placeholder)) + len(options.base_url)
-    distinct_nodes = sum(check_bytes(program).distinct_nodes for program in (train, init) if program)
+    derived = derive_programs(spec, check_bytes(train), client.read(system.PARAMETERS).market.noise_replays)
+    distinct_nodes = sum(check_bytes(program).distinct_nodes for program in (train, init, *(derived or ())) if program)
     version = client.read(system.RUNTIME_VERSION)
     weight = as_of(version, tasks.weigh_submission)(placeholder, distinct_nodes)
     weight += as_of(version, tasks.weigh_options)(placeholder, options)  # nearly every task has requirements

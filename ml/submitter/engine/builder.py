@@ -136,7 +136,7 @@ class Builder:
             offer = self._price_later_task(job, first_step=predecessor.step)
         init = offer.bundle.record.init
         fees = estimate_fees(
-            self.client, self.request, offer.bundle, init, options=offer.options, is_proxy=self.is_proxy
+            self.client, self.request, offer.spec, offer.bundle, init, options=offer.options, is_proxy=self.is_proxy
         )
         return offer, fees
 

@@ -77,6 +77,7 @@ class InterimBuilder(Builder):
         return estimate_fees(
             self.client,
             self.request,
+            offer.spec,
             part,
             part.record.init,
             other_calls=lineage,
@@ -108,7 +109,7 @@ class InterimBuilder(Builder):
         record = offer.bundle.record
         tensors = len(offer.bundle.start_layout)
         submission = measure_submission(
-            self.client, self.request, record.train, record.init, tensors, _bound_options(offer)
+            self.client, self.request, offer.spec, record.train, record.init, tensors, _bound_options(offer)
         )
         sizes = [submission, *_measure_lineage(lineage)]
         length = sum(length + ENVELOPE_BYTES for length, _ in sizes)

@@ -30,6 +30,7 @@ from tests.support.task_sources import BUDGET_TASK
 pytestmark = pytest.mark.extended
 NEW_RUNS = [
     "submit COMPILED --wait --name public",
+    "submit COMPILED --mode tolerant",
     "train COMPILED --part 4",
     "train FILE --parallel 2 --rounds 2",
     "sweep FILE --set lr=0.1,0.01",

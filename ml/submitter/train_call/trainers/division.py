@@ -108,8 +108,8 @@ def _try_short_parts(run: Run, optional_stops: Sequence[int], budget: int | None
         maximum = quote_maximum(run, name)
         if is_within(budget, maximum):
             return True
-        budget = show_amount(maximum, "up")
-        print_line(f"To see logs and checkpoints along the way, in {len(stops):,} tasks, allow a budget of {budget}.")
+        needed = show_amount(maximum, "up")
+        print_line(f"To see logs and checkpoints along the way, in {len(stops):,} tasks, allow a budget of {needed}.")
     run.replan(own_plan, run.request)
     return False
 
