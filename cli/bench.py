@@ -356,12 +356,12 @@ def privacy(quick: bool, as_json: bool, pictures: Path | None, only: str | None)
 @click.option(
     "--runtime",
     "rules",
-    default="2",
+    default=str(RULES_VERSION),
     show_default=True,
-    type=click.Choice([str(version) for version in sorted({*DIGESTS, RULES_VERSION})]),
+    type=click.Choice([str(version) for version in sorted({max(DIGESTS), RULES_VERSION})]),
     help=f"Test this runtime version; {RULES_VERSION} runs the sources in runtime/.",
 )
-@click.option("--costs", is_flag=True, help="Only compare the cost of an honest task across runtime versions.")
+@click.option("--costs", is_flag=True, help="Only compare an honest task's cost on the sealed runtime and the draft.")
 @click.option("--games", type=click.IntRange(1), help="Stop after this many games, or when the time is up.")
 @click.option("--accidents", is_flag=True, help="Play only games in which workers restart or lose their files.")
 @click.option(
@@ -376,12 +376,7 @@ def profit(quick: bool, as_json: bool, rules: str, costs: bool, games: int | Non
     Ctrl-C or SIGTERM ends the search early, with its report.
     """
     from solvent.bench.market.profit.strategies import BadStrategy
-    from solvent.bench.market.profit.world import ACCIDENTS_SINCE
 
-    if more["accidents"] and int(rules) < ACCIDENTS_SINCE:
-        raise click.UsageError(f"--accidents needs --runtime {ACCIDENTS_SINCE} or later, got {rules}")
-    if int(rules) != RULES_VERSION and not costs and not replay:  # released programs rely on the old default
-        say(f"Searching the old runtime version {rules}. For the newest: --runtime {RULES_VERSION}", err=True)
     options = {"rules": int(rules), "costs": costs, "games": games or 0, **more}
     previous_handler = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:

@@ -109,9 +109,9 @@ class Work(PalletMarket):
 
 @contextmanager
 def pruning_after(version: int, blocks: int) -> Iterator[None]:
-    """Make the runtime prune ended tasks after ``blocks``. Version 1 never prunes."""
+    """Make the runtime prune ended tasks after ``blocks``."""
     rules = Rules.of(version)
-    names = (("pallets.tasks.storage", "RETENTION"), ("pallets.nonces", "REMEMBERED")) if version > 1 else ()
+    names = (("pallets.tasks.storage", "RETENTION"), ("pallets.nonces", "REMEMBERED"))
     originals = [(rules.module(module), name, getattr(rules.module(module), name)) for module, name in names]
     for module, name, _ in originals:
         setattr(module, name, blocks)
@@ -145,7 +145,7 @@ def measure(version: int, heights: tuple[int, ...], seed: int, progress: Progres
 
 
 def run(quick: bool, progress: Progress, seed: int = 1) -> Report:
-    """Measure the state's growth under each runtime version."""
+    """Measure the state's growth under the newest sealed runtime and the draft."""
     heights = QUICK_HEIGHTS if quick else HEIGHTS
     figures, tables = {}, []
     for version in VERSIONS:

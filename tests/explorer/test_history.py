@@ -36,7 +36,7 @@ AWKWARD_TEXT = 'a,b "c"\r\nd;=1+1 \u202e\x1b[2J \U0001f600'
 @pytest.fixture(scope="module")
 def long_history(one_browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[View]:
     """Two transfers and a failed one on 1 January 1970, and a day later many remarks."""
-    chain = LedgerChain()
+    chain = LedgerChain(rules=system.FIRST_RULES)
     assert chain.submit("//Alice", balances.Transfer(account("//Owner"), RECEIVED)).ok
     assert chain.submit("//Owner", balances.Transfer(account("//Bob"), SENT)).ok
     assert not chain.submit("//Owner", balances.Transfer(account("//Charlie"), RECEIVED)).ok

@@ -21,7 +21,7 @@ from tests.support.chain import account, secret_key_of
 class LedgerChain(LedgerConnection):
     """A ledger on which the people of `tests.scenarios.market` are rich. Mutable."""
 
-    def __init__(self, parameters: dict[str, dict[str, Any]] | None = None, rules: int = system.FIRST_RULES) -> None:
+    def __init__(self, parameters: dict[str, dict[str, Any]] | None = None, rules: int = system.RULES_VERSION) -> None:
         super().__init__(BALANCES, parameters, rules)
         self.chain = self
 

@@ -150,7 +150,7 @@ class MemoryChain(Books):
         yield self._ctx
         executive.finalize_block(self._ctx)
         self.commit(state)
-        self.defects += tuple(getattr(self._ctx, "defects", ()))  # version 1 keeps none
+        self.defects += tuple(self._ctx.defects)
         self.number, self._ctx = slot, None
 
     def send(self, who: str, args: Record, unless_failing: bool = False, tip: int = 0) -> Sent:
@@ -222,10 +222,8 @@ class MemoryChain(Books):
     def next_deadline(self) -> int:
         """Return the first clock height at which a hook has work: a queued item, an election or a launch."""
         state, rules = self.state, self.rules
-        due = list(self._first_due.values())
-        if rules.version > system.FIRST_RULES:
-            due += [rules.council.TERM_END.get(state), rules.democracy.NEXT_LAUNCH.get(state)]
-        return int(min(due, default=NEVER))
+        votes = (rules.council.TERM_END.get(state), rules.democracy.NEXT_LAUNCH.get(state))
+        return int(min(*self._first_due.values(), *votes))
 
     def jump(self, max_blocks: int) -> int:
         """Pass up to ``max_blocks`` empty blocks without executing them, and return how many.
@@ -250,7 +248,7 @@ class MemoryChain(Books):
         rules.timestamp.NOW.put(state, self.number * parameters.block.slot_milliseconds)
         fees, multiplier = rules.transaction_payment, rules.transaction_payment.MULTIPLIER.get(state)
         fees.MULTIPLIER.put(state, _lower(fees.compute_next_multiplier, parameters.fees, multiplier, count))
-        ahead = clock + count + getattr(rules.module("deadlines"), "AHEAD", 0)  # version 1 does not look ahead
+        ahead = clock + count + rules.module("deadlines").AHEAD
         for prefix, (_, cursor) in self._queues.items():
             cursor.put(state, type(cursor.default)(min(self._first_due.get(prefix, NEVER), ahead), 0))
         self.commit(state)

@@ -100,7 +100,7 @@ class Connection(BlobsInMemory):
         return validate_extrinsic(self.state, self.head(), self.sign(secret_key, args), verified=True).fee
 
     def foresee(self, secret_key: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> None:
-        """Skip the dry run, as a node of release 0.1.0 does: adversaries pay for what they send."""
+        """Skip the dry run: adversaries pay for what they send."""
 
     def wait(self, submitted: Any, timeout: float = 60.0) -> Outcome:
         outcome: Outcome = submitted

@@ -49,7 +49,7 @@ class LedgerConnection(InstantConnection):
         self,
         balances: Mapping[str, int],
         parameters: dict[str, dict[str, Any]] | None = None,
-        rules: int = system.FIRST_RULES,
+        rules: int = system.RULES_VERSION,
     ) -> None:
         """``parameters`` overrides fields of the preset, group by group; ``rules`` is the version from block 1 on.
 

@@ -69,9 +69,8 @@ class PalletMarket(Market):
         """Whether blocks have room only for the ``first`` calls of `step`, submitted tasks, and operational calls."""
         self.names = {account(name): name for name in (*VALIDATORS, *balances)}
         self._open(MemoryChain(rules, rules.genesis(preset, balances, faster, parameters), seed))
-        if hasattr(rules.blobs, "ReportMissing"):  # in this version, validators hold demanded states
-            for name in VALIDATORS[: 1 if system.has_one_author(self.state) else None]:
-                self.validator(name)
+        for name in VALIDATORS[: 1 if system.has_one_author(self.state) else None]:  # they hold demanded states
+            self.validator(name)
 
     def _open(self, chain: MemoryChain) -> None:
         self._files = tempfile.TemporaryDirectory(prefix="solvent-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None)

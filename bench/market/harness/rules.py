@@ -16,15 +16,15 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system
 from solvent.runtime.parameters import PRESETS, TOKEN
 from solvent.runtime.releases import DIGESTS
-from solvent.runtime.releases.versions import draft_version, import_runtime, is_draft_requested
+from solvent.runtime.releases.versions import draft_version, import_runtime, is_draft_requested, newest_sealed
 from solvent.runtime.state import State
 
 R = TypeVar("R", bound=Record)
 Overrides = Mapping[str, Mapping[str, Any]]
 """Parameters by group and name, as in a genesis file."""
 
-VERSIONS = tuple(sorted({*DIGESTS, system.RULES_VERSION}))
-"""The runtimes that can be played: the sealed ones, and the draft."""
+VERSIONS = tuple(sorted({newest_sealed(), system.RULES_VERSION}))
+"""The runtimes that benchmarks run: the newest sealed one, and the draft."""
 VALIDATORS = ("//Validator0", "//Validator1", "//Validator2")
 """The validators of a new network. If one author makes every block, it is the first."""
 VALIDATOR_STAKE = 20_000 * TOKEN
@@ -103,9 +103,8 @@ class Rules:
             "balances": {to_ss58(account(name)): str(units) for name, units in funded.items()},
         }
         state: State = self.module("genesis").build_genesis(config)
-        if self.version > system.FIRST_RULES:
-            self.upgrade(state)
-            self.governance.FIGURES.put(state, _scale(self.governance.FIGURES.get(state), faster))
+        self.upgrade(state)
+        self.governance.FIGURES.put(state, _scale(self.governance.FIGURES.get(state), faster))
         network = self.system.parameters(state)
         scaled = {group: _scale(getattr(network, group), faster) for group in ("market", "disputes", "blobs")}
         network = replace(network, **scaled)

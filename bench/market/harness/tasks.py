@@ -126,11 +126,11 @@ class TaskTerms(NamedTuple):
     training_blocks: int = 60
     program: Program = TRAINING
     value: int = 0
-    """What a slashed solver pays the submitter. Runtime versions before 4 ignore it."""
+    """What a slashed solver pays the submitter."""
     recompute: bool = False
     full_audit: bool = False
     deterred: int = 0
-    """These two are as in `tasks.Options`, and earlier runtime versions ignore them, too."""
+    """These two are as in `tasks.Options`."""
     challenge_blocks: int = 0
     minimum_speed: int = 0
     tensors: int = 1
@@ -251,7 +251,7 @@ def build_order(
     init = encode(tiny.init_program.program) if spec.init_program else b""
     plain = tasks.Submit(encode(spec), encode(tiny.program.program), init, tuple(map(tensor_root, tensors)))
     calls: list[Record] = [plain]
-    has_options = options != tasks.NO_OPTIONS and rules.version >= tasks.OPTIONS_SINCE
+    has_options = options != tasks.NO_OPTIONS
     if readers or has_options:
         submit_call: tasks.SubmitCounted | tasks.SubmitFor
         submit_call = counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, rules.workers.parameters(state)))

@@ -25,8 +25,6 @@ from solvent.runtime.pallets import disputes, workers
 from solvent.runtime.pallets.disputes.storage import TIMEOUTS, Timeout
 from solvent.runtime.state import State
 
-CHECKED_SINCE = 5
-"""The first runtime version whose blocks are checked."""
 TURN_OF = {Party.DEFENDER: Phase.REVEAL, Party.CHALLENGER: Phase.SELECT}
 """A phase in which a dispute waits for that party."""
 REACTION_CHANCE = 0.15

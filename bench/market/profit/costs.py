@@ -1,4 +1,4 @@
-"""The cost of an honest task under each runtime version.
+"""The cost of an honest task under the newest sealed runtime and the draft.
 
 The shipped workers run one task of each kind, with mainnet's amounts and deadlines.
 """
@@ -45,8 +45,7 @@ def costs_of(version: int, mode: str, has_holders: bool) -> dict[str, int]:
             assert market.number < began + MAX_BLOCKS, f"an honest task is still {task.status}"
             fees += sum(sent.fee for sent in market.advance())
             locks = {who: max(locks[who], rules.workers.locked(market.state, account(who), task_id)) for who in locks}
-            if version > 1:
-                reserve = max((reserve, *(amount for _, amount in rules.workers.RESERVED.items(market.state))))
+            reserve = max((reserve, *(amount for _, amount in rules.workers.RESERVED.items(market.state))))
             task = market.task(task_id)
         return {
             "submitter_pays": balances[SUBMITTER] - market.wealth(SUBMITTER),
@@ -61,14 +60,14 @@ def costs_of(version: int, mode: str, has_holders: bool) -> dict[str, int]:
 
 
 def compare(progress: Progress) -> Report:
-    """Report the costs of each kind of task under all runtime versions."""
+    """Report the costs of each kind of task under both runtimes, which are one until a draft is opened."""
     figures = {}
     rows = []
     for kind, (mode, has_holders) in KINDS.items():
         progress(f"{kind}: a task under each runtime version")
         costs = [costs_of(version, mode, has_holders) for version in VERSIONS]
         figures[kind] = costs
-        for name, before in costs[-2].items():
+        for name, before in costs[0].items():
             cells = [format_cost(name, version_costs[name]) for version_costs in costs]
             change = f"{100 * costs[-1][name] / before - 100:+.1f} %" if before else ""
             rows.append((kind, name.replace("_", " "), *cells, change))

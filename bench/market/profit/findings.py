@@ -17,10 +17,10 @@
 
 Invariants, deadlines and the last two tests are checked after every block with a call or an event, other than free
 renewals. Gains and odds are not tested in games without a plan (`mixed_play`), where the coalition's stake is
-arbitrary, or with `accidents`. The oldest runtimes get neither those games nor the checks after every block. Games with
-accidents check the invariants only at their end, and neither deadlines nor forks.
+arbitrary, or with `accidents`. Games with accidents check the invariants only at their end, and neither deadlines nor
+forks.
 
-`presence_checks` has the tests of lapses, renewals and replacements, which every game gets from runtime version 7 on.
+`presence_checks` has the tests of lapses, renewals and replacements, which every game gets.
 """
 
 from __future__ import annotations
@@ -36,7 +36,6 @@ SLACK = TOKEN // 10
 POORER = "an honest worker is poorer"
 UNPAID = "honest work is not paid"
 OVERPAYS = "a submitter pays more than the price"
-DEMAND_FEES = "a whistleblower pays for its demands"
 COSTLY_DEMANDS = "demands cost a verifier more than stated"
 KEEPS_STAKE = "a caught solver keeps the promised stake"
 UNDETERRED = "a false segment pays at the stated odds"

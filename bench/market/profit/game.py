@@ -14,7 +14,6 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import Order
 from solvent.bench.market.profit.absences import Absences
 from solvent.bench.market.profit.accidents import Accidents
-from solvent.bench.market.profit.block_checks import CHECKED_SINCE
 from solvent.bench.market.profit.coalition import NOISE, Coalition, name_of
 from solvent.bench.market.profit.findings import CRASH, DEFECT, ENDLESS, Fault, GameResult
 from solvent.bench.market.profit.forgeries import Forger
@@ -26,6 +25,7 @@ from solvent.bench.market.profit.world import LEADER, SUBMITTER, World
 from solvent.bench.report import Progress, silent
 from solvent.errors import BlobFailed
 from solvent.ml.submitter.errors import NoResult
+from solvent.ml.workers.service.supported_runtimes import oldest_supported
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets.tasks.storage import OVER
 
@@ -57,8 +57,8 @@ class Game:
     def __init__(self, rules: Rules, strategy: Strategy, log: Progress = silent) -> None:
         self.setting = strategy.setting
         self.log = log
-        self._upgrade_to = rules if self.setting.upgrade_after and rules.version > CHECKED_SINCE else None
-        first_rules = Rules.of(rules.version - 1) if self._upgrade_to else rules
+        self._upgrade_to = rules if self.setting.upgrade_after else None
+        first_rules = Rules.of(max(rules.version - 1, oldest_supported())) if self._upgrade_to else rules
         bluffs = any(tactic.kind == "bluff" for tactic in strategy.tactics)
         self.world = World(first_rules, strategy.setting, strategy.seed, bluffs)
         self.market = self.world.market

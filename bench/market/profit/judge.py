@@ -9,13 +9,12 @@ from typing import Any, NamedTuple
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Sent
 from solvent.bench.market.harness.rules import Rules
-from solvent.bench.market.profit.block_checks import CHECKED_SINCE, BlockChecks
+from solvent.bench.market.profit.block_checks import BlockChecks
 from solvent.bench.market.profit.coalition import Coalition
 from solvent.bench.market.profit.draws import DRAWS, Draw, drawn_by, warranted_chance
 from solvent.bench.market.profit.fees import FeeLedger
 from solvent.bench.market.profit.findings import (
     DEFECT,
-    DEMAND_FEES,
     DRAWN,
     OVERPAYS,
     POORER,
@@ -28,7 +27,7 @@ from solvent.bench.market.profit.findings import (
 from solvent.bench.market.profit.leaks import LeakCheck
 from solvent.bench.market.profit.promises import PromiseCheck
 from solvent.bench.market.profit.strategies import NO_TRAINING, SKIPPING, TAMPERING
-from solvent.bench.market.profit.world import CAPACITY, SUBMITTER, WHISTLEBLOWER, World
+from solvent.bench.market.profit.world import CAPACITY, SUBMITTER, World
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets import groups
 from solvent.runtime.pallets.disputes import compute_delivery_price
@@ -71,7 +70,7 @@ class Judge:
         self._audited: dict[tuple[bytes, bytes], Sequence[int]] = {}
         """Task and verifier -> the segments of its last verdict. A void proof has no audits in the state."""
         self._demanders: dict[tuple[bytes, int], str] = {}
-        self._demand_fees = Counter[str]()
+        self._delivery_prices = 0
         self._causes: dict[str, str] = {}
         self._ballots = Counter[bytes]()
         self._stakes = Counter[str]()
@@ -110,8 +109,7 @@ class Judge:
             if type(event).__name__ == "Slashed":  # the event that has the reason comes after it
                 causes = (later for later in events[index:] if hasattr(later, "penalty") or hasattr(later, "slashed"))
                 self._causes[self._name(event.account)] = next(map(_explain, causes), "")
-        if self.rules.version >= CHECKED_SINCE:
-            self._note_block_faults(self.checks.list_faults(events, sent))
+        self._note_block_faults(self.checks.list_faults(events, sent))
         if any(map(_moves_stake, events)) or not self._rivals:
             self._rivals = {role: self._note_stakes(role) for role in set(DRAWS.values())}
         for event in events:
@@ -227,20 +225,16 @@ class Judge:
         return len(replayed) / max(len(segments), 1)
 
     def _note_demand(self, event: Any) -> None:
-        """Separate version 2's price of the honest whistleblower's demands from its other losses. In later versions,
-        any loss of it is an ordinary one. The stated price of a model that came only on demand is no loss either."""
+        """Note the stated price of a model that came only on demand, which is no loss."""
         if type(event).__name__ == "StateDelivered" and self._demanders.get((event.task, event.segment)) == SUBMITTER:
             state = self.market.state
             network = self.rules.system.parameters(state)
             pot = self.rules.blobs.PLACEMENTS.get(state, event.placement).pot
-            self._demand_fees[SUBMITTER] += pot + compute_delivery_price(network, self.market.task(event.task), pot)
+            self._delivery_prices += pot + compute_delivery_price(network, self.market.task(event.task), pot)
         if type(event).__name__ == "StateDemanded":
             self._demanders[event.task, event.segment] = self._name(event.demander)
-        elif self._demanders.pop((event.task, event.segment), "") == WHISTLEBLOWER and self.rules.version == 2:
-            bond = self.rules.system.parameters(self.market.state).disputes.bond
-            self._demand_fees[WHISTLEBLOWER] += parts_of(
-                bond, self.rules.module("pallets.disputes.demands").DELIVERY_CHARGE
-            )
+        else:
+            self._demanders.pop((event.task, event.segment), None)
 
     def _note_forcing(self, event: Any) -> None:
         state = self.market.state
@@ -293,18 +287,16 @@ class Judge:
         world = self.world
         workers = [name for name in world.roles if name not in world.members and name not in world.offline]
         for name in workers:
-            fees = self._fees.paid[name] + self._demand_fees[name]
+            fees = self._fees.paid[name]
             loss = self._earnings[name] - fees - change[name]
             if loss > SLACK:
                 yield Fault(POORER, world.roles[name], loss, self._causes.get(name, ""))
         yield from self._fees.list_costly_demands()
-        if self._demand_fees[WHISTLEBLOWER] > SLACK:
-            yield Fault(DEMAND_FEES, "whistleblower", self._demand_fees[WHISTLEBLOWER])
         for (task, name), worth in self._unpaid.items():
             if name in workers and worth > SLACK and name not in self._causes:
                 yield Fault(UNPAID, world.roles[name], worth, f"the task is {self.market.task(task).status}")
         price = sum(self._price(name) for name in self.honest_tasks)
-        excess = -change[SUBMITTER] - self._fees.paid[SUBMITTER] - self._demand_fees[SUBMITTER] - price
+        excess = -change[SUBMITTER] - self._fees.paid[SUBMITTER] - self._delivery_prices - price
         if excess > SLACK:
             yield Fault(OVERPAYS, "submitter", excess)
 

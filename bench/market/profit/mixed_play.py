@@ -15,15 +15,13 @@ from solvent.bench.market.harness.chain import NEVER, Act, Sent
 from solvent.bench.market.profit.calls import Generator, calls_of, generate_reactions, sender_for
 from solvent.bench.market.profit.shams import SHAM_SPEED, Opportunity, list_opportunities, order_sham_task
 from solvent.bench.market.profit.strategies import LARGE_BOND, Strategy, Tactic
-from solvent.bench.market.profit.world import CAPACITY, LEADER, PRESENCE_SINCE, WHISTLEBLOWER, World
+from solvent.bench.market.profit.world import CAPACITY, LEADER, WHISTLEBLOWER, World
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import balances, caps, disputes, proxy, workers
 from solvent.runtime.parameters import TOKEN
 
-MAX_BLOCKS = 350
+MAX_BLOCKS = 500
 """Executed blocks after which all members go offline, so that the game ends soon."""
-MAX_BLOCKS_WITH_RENEWALS = 500
-"""The limit where workers renew their asks, which adds executed blocks to the same play."""
 UNPROMPTED = ("Commit", "DemandState", "Decline")
 """Calls that nobody waits for."""
 SILENCE = 0.08
@@ -55,7 +53,6 @@ class MixedPlay:
         self._moments: dict[tuple[object, ...], int] = {}
         """An opportunity -> the clock height at which it is taken."""
         self._blocks = 0
-        self._max_blocks = MAX_BLOCKS_WITH_RENEWALS if world.rules.version >= PRESENCE_SINCE else MAX_BLOCKS
         for name in (WHISTLEBLOWER, *(name for name in world.members if name in self.market.players)):
             self.market.set_conduct(name, ignores=self.sham_tasks)
 
@@ -113,10 +110,10 @@ class MixedPlay:
         """Return the calls for the next block, after one with these events and calls."""
         moves = Moves([], [])
         self._blocks += 1
-        if self._blocks == self._max_blocks:
+        if self._blocks == MAX_BLOCKS:
             self._go_offline()
         is_idle = not events and not sent and self.market.clock + 1 < self.next_moment
-        if is_idle or self._blocks >= self._max_blocks:
+        if is_idle or self._blocks >= MAX_BLOCKS:
             return moves
         self.next_moment = NEVER
         for event in events:

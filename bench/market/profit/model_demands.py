@@ -9,7 +9,6 @@ from solvent.bench.market.harness.chain import Act
 from solvent.bench.market.profit.world import LEADER, SUBMITTER, World
 from solvent.errors import BlobFailed
 from solvent.ml.submitter.errors import NoResult
-from solvent.runtime.pallets.disputes.demands import DEMANDS_VERSION
 
 NEEDLESS = "needless demands"
 """The cheat in which the coalition's submitter demands every model that it can, although it is served."""
@@ -17,8 +16,6 @@ NEEDLESS = "needless demands"
 
 def demand_models(world: World, events: Sequence[Any], is_needless: bool) -> Iterator[Act]:
     """Yield the demands that follow a block's events: when a window opens, and after a delivery, as an appeal."""
-    if world.rules.version < DEMANDS_VERSION:
-        return
     market = world.market
     for event in events:
         if type(event).__name__ not in ("WindowOpened", "StateDelivered"):

@@ -21,7 +21,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import NEVER, Sent
 from solvent.bench.market.profit.draws import DRAWS, drawn_by
 from solvent.bench.market.profit.findings import FREE_CALLS, HASTY, OUSTED, OVERSTATED, STEPS_IN, Fault
-from solvent.bench.market.profit.world import PRESENCE_SINCE, World
+from solvent.bench.market.profit.world import World
 from solvent.runtime.pallets import disputes, proofs, system, workers
 
 LEASE_BLOCKS = 1_800
@@ -85,8 +85,7 @@ class PresenceChecks:
             faults += self._judge_call(extrinsic)
         faults += self._judge_asks()
         self._demanded = self._read_demanded()
-        # An earlier version's blocks are only followed, since the game may upgrade.
-        return faults if self.world.rules.version >= PRESENCE_SINCE else []
+        return faults
 
     def _judge_event(self, event: Any) -> Iterator[Fault]:
         kind = type(event).__name__

@@ -11,11 +11,8 @@ from typing import Any, NamedTuple
 
 from solvent.bench.market.profit.draws import Draw
 from solvent.bench.market.profit.findings import ESCAPED, KEEPS_STAKE, NARROW, SLACK, UNDETERRED, UNRECORDED, Fault
-from solvent.bench.market.profit.world import POOLS_SINCE, Promise, World
-from solvent.runtime.market_parameters import PARTS
+from solvent.bench.market.profit.world import Promise, World
 from solvent.runtime.pallets import proofs, tasks, workers
-from solvent.runtime.pallets.tasks.pricing import coverage_of
-from solvent.runtime.pallets.tasks.stakes import detection_of_one
 
 MIN_CHANCE = 1e-3
 """Stands for a stated chance of 0, whose first failure would otherwise be infinite evidence."""
@@ -83,20 +80,7 @@ class PromiseCheck:
 
     def get_promise(self, task: bytes) -> Promise:
         """Return what the honest submitter's estimate said of a task."""
-        if task not in self.world.promises:
-            self.world.promises[task] = self._promise_as_of_0_4_0(task)
         return self.world.promises[task]
-
-    def _promise_as_of_0_4_0(self, task: bytes) -> Promise:
-        """Return the estimate of release 0.4.0, which assumed that every verifier can be drawn."""
-        state = self.market.state
-        record = self.market.task(task)
-        market = workers.parameters(state)
-        options = tasks.options_of(state, task)
-        assurance = tasks.assurance_of(record.spec, record.estimate, market, options)
-        detection = detection_of_one(*coverage_of(record.spec, options), market.catch_chance) / PARTS
-        all_stake = sum(self.market.bond(name, workers.VERIFIER) for name in self.market.names.values())
-        return Promise(detection, assurance.loss, assurance.deterred, all_stake, all_stake, detection)
 
     def _note_first_verifier(self, event: Any, is_honest: bool, colluding: int) -> None:
         """Compare a task's first draw with the pool that its estimate showed, and with the one that is recorded."""
@@ -104,8 +88,6 @@ class PromiseCheck:
         if is_honest and self._is_promised(event.task, colluding):
             least_stake = self.get_promise(event.task).least_stake
             self.draws.append(Draw(NARROW, "estimate", colluding / max(least_stake, 1), is_member))
-        if self.world.rules.version < POOLS_SINCE:
-            return
         recorded = self._pools.get(event.task)
         if recorded is None:
             self.faults.append(Fault(UNRECORDED, "verifier"))

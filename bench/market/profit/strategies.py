@@ -125,9 +125,6 @@ class Setting(NamedTuple):
     proxies: bool = False
     """Whether honest solvers and verifiers sign with a proxy whose cap is their bond."""
     honest_verifiers: int = 6
-    upgraded: bool = False
-    """Whether honest workers and the submitter take this release's precautions on a runtime before version 5.
-    Otherwise they behave there as in release 0.4.0."""
 
     odd_funds: bool = False
     """Whether members have little free balance, proxies with tight caps, and dust that they unbonded long ago."""

@@ -2,15 +2,11 @@
 
 Workers of both sides are the shipped ones, run by the market harness. The coalition is a minority: it has less than a
 third of the stake of verifiers and holders, and a quarter of the tokens that could vote.
-
-Before runtime version 5, honest parties behave as in release 0.4.0, so that the search shows the runtime's faults and
-not this release's precautions: workers take jobs without counting fees, and tasks are submitted as they are planned.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from functools import partial
 from itertools import chain
 from typing import Any, NamedTuple
@@ -25,7 +21,6 @@ from solvent.bench.market.profit.strategies import LARGE_BOND, Setting
 from solvent.ml.adversaries.strategies import HONEST
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.workers.registration import Offer
-from solvent.ml.workers.service.session import Session, Worker
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.governance_parameters import initial_parameters
@@ -46,8 +41,6 @@ WHISTLEBLOWER = "//Whistleblower"
 BANK = "//Bank"
 LEADER = "//Leader"
 """The member that submits the coalition's tasks."""
-POOLS_SINCE = 5
-"""The first runtime version that records the pool of a draw."""
 HONEST_WORKERS = 6
 """Solvers, and holders where the network has them."""
 HONEST_BOND = LARGE_BOND * TOKEN
@@ -77,10 +70,6 @@ TIMES = {"consensus": {"beacon_outputs": 3, "epoch_slots": 5_000}, "market": {"v
 still be read before it is used."""
 BLUFF_TIMES = TIMES | {"market": {"verifier_search_blocks": 40}}
 """Those who bluff are often replaced, and every search for a verifier takes many executed blocks."""
-ACCIDENTS_SINCE = 6
-"""The first runtime version on which games have accidents."""
-PRESENCE_SINCE = 7
-"""The first runtime version in which asks lapse, and silent workers are replaced."""
 ACCIDENT_SPEEDUP = 10
 """How many times shorter the waits are in a game with accidents."""
 FEW_WORKERS = {"solver": 2, "holder": 3}
@@ -119,7 +108,6 @@ class World:
         """If the coalition ``bluffs``, its members without a role can afford any bond."""
         self.rules = rules
         self.setting = setting
-        self.is_upgraded = setting.upgraded or rules.version >= POOLS_SINCE
         self.has_secure_draws = setting.preset != "dev"
         self.step_blocks = MATMULS_PER_STEP * setting.matmul_blocks
         """The blocks that a training step takes an honest worker."""
@@ -149,13 +137,13 @@ class World:
         self.members = [LEADER, *self.idle, *chain(*self.staff.values())]
         self.accounts = {account(name): name for name in self.members}
         """The members, by account."""
-        self.voters = numbered("Voter", initial_parameters(setting.preset).seats if rules.version > 1 else 0)
+        self.voters = numbered("Voter", initial_parameters(setting.preset).seats)
 
         bonds = dict(self._list_bonds())
         balances = self._fund(bonds)
         if bluffs:
             balances |= dict.fromkeys(self.idle, LARGE_BALANCE)
-        self.ballot = 3 * sum(balances[name] for name in self.members) // max(len(self.voters), 1)
+        self.ballot = 3 * sum(balances[name] for name in self.members) // len(self.voters)
         """What each honest voter votes with, for itself."""
         balances |= dict.fromkeys(self.voters, self.ballot + SMALL_BALANCE)
         faster = max(initial_parameters(setting.preset).term_blocks // TERM, 1) if setting.election else 1
@@ -166,12 +154,12 @@ class World:
         elif setting.absences:
             times = self._slow_down(times)
         self.market = PalletMarket(rules, setting.preset, balances, seed, faster, times)
-        if self.voters and setting.election:  # the first votes come after the scaled waits, too
+        if setting.election:  # the first votes come after the scaled waits, too
             governance = rules.governance.parameters(self.market.state)
             self._schedule_first_votes(governance.term_blocks, governance.launch_blocks)
-        elif self.voters and (setting.accidents or setting.absences):  # or empty votes would take most executed blocks
+        elif setting.accidents or setting.absences:  # or empty votes would take most executed blocks
             self._schedule_first_votes(NEVER, NEVER)
-        if setting.proxies and rules.version >= proxy.SINCE:
+        if setting.proxies:
             self.market.use_proxy(*self.honest["solver"], *self.honest["verifier"], cap=setting.bond * TOKEN + TOKEN)
         for index, (name, bond) in enumerate(bonds.items()):
             self._enrol(name, bond, self.ask if name in self.members else self.price - index * self.price // 1_000)
@@ -251,15 +239,12 @@ class World:
         else:
             speed = MEMBER_SPEED if is_member and self.setting.needs_speed else 0
             offer = Offer(ask, bond, CAPACITY, speed=speed)
-            build = partial(self._build_worker, Solver if role == "solver" else Verifier, offer)
+            build = partial(Solver if role == "solver" else Verifier, offer=offer)
             self.market.enrol(name, role, build, strategy=HONEST)
             if is_member:
                 self.market.set_conduct(name, declares=self.setting.declares)
             if self.step_blocks and (not is_member or self.setting.absences):
                 self.market.set_conduct(name, matmul_blocks=self.setting.matmul_blocks)
-
-    def _build_worker(self, kind: type[Solver | Verifier], offer: Offer, session: Session, **options: Any) -> Worker:
-        return kind(replace(session, checks_fees=self.is_upgraded), offer, **options)
 
     def _list_first_calls(self) -> list[Act]:
         """Return the calls that fill pot and treasury, and with which the voters stand for the council."""
@@ -302,7 +287,7 @@ class World:
     def order(self, who: str, kind: str, salt: int, base: bytes = b"") -> Order | None:
         """Return a task of that kind as ``who`` submits it; None if the honest submitter's client refuses it."""
         terms = self._terms(kind, who == LEADER)._replace(salt=salt, base=base)
-        if who == LEADER or not self.is_upgraded or self.rules.version < tasks.OPTIONS_SINCE:
+        if who == LEADER:
             return self.market.order(who, terms)
         try:
             order, stated = order_as_client(self.market, who, terms)
@@ -338,7 +323,7 @@ class World:
         terms = self.plain_terms()._replace(price_limit=self.ask if is_for_members else self.price)
         if "shard" not in setting.tasks + setting.own_tasks:  # the harness traces only one tensor back to a shard
             terms = terms._replace(tensors=setting.tensors)
-        if "private" in kind and self.rules.version > 1:
+        if "private" in kind:
             terms = terms._replace(readers=self._list_readers(is_for_members))
             if setting.accidents and not is_own:
                 terms = terms._replace(dataset=SECRET_DATASET)
@@ -351,8 +336,6 @@ class World:
             terms = terms._replace(deterred=setting.deterred * TOKEN)
         if is_own:
             terms = terms._replace(value=setting.value * TOKEN, minimum_speed=1 if setting.needs_speed else 0)
-        if self.rules.version < tasks.OPTIONS_SINCE:
-            return terms
         if is_own and setting.fills_bond and terms.mode == tasks.EXACT:
             return terms._replace(value=self._compute_filling_value(terms))
         if (

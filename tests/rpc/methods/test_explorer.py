@@ -154,7 +154,7 @@ def test_earnings_sum_up_to_what_the_worker_list_shows(disputed_chain: DisputedT
         earnings = disputed_chain.result("workers_earnings", worker["account"], 100)["items"]
         paid = sum(int(item["amount"]) for item in earnings if item["kind"] == "paid")
         assert str(paid) == worker["earned"]
-        slashed = sum(int(item["amount"]) for item in earnings if item["kind"] == "slashed")
+        slashed = sum(int(item["amount"]) for item in earnings if item["kind"] == "slashed" and not item["feeFor"])
         assert str(slashed) == worker["slashed"]
 
 

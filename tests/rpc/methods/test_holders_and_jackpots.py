@@ -72,7 +72,8 @@ def test_a_forced_error_that_was_found_is_an_earning_and_open_ones_are_listed(
     disputed_chain = holder_chain.result("tasks_timeline", "0x" + holder_chain.first.hex(), 100)["items"]
     [stood] = [entry for entry in disputed_chain if entry["kind"] == "witness_stood"]
     assert stood["fields"]["winners"] == [WHISTLE]
-    entries = holder_chain.result("workers_earnings", WHISTLE)["items"]
+    listed = holder_chain.result("workers_earnings", WHISTLE)["items"]
+    entries = [entry for entry in listed if entry["feeFor"] != "duties"]
     assert [entry["feeFor"] for entry in entries] == ["bets", None, "bets"]
     won = entries[1]
     assert (won["role"], won["amount"]) == ("whistleblower", stood["fields"]["share"])
@@ -103,7 +104,7 @@ def test_the_command_line_counts_jackpots_and_holders_as_the_explorer_does(holde
         listed = holder_chain.result("workers_earnings", to_ss58(account(suri)))["items"]
         report = collect_earnings(client, account(suri))
         assert (
-            report.roles.total() + report.penalties + report.fees["bets"]
+            report.roles.total() + report.penalties + report.fees["bets"] + report.fees["duties"]
             == sum(int(one["amount"]) for one in listed)
             > 0
         )

@@ -91,7 +91,13 @@ def test_commands_do_not_take_the_escrow_of_a_pruned_task_for_its_cost(
     assert "unknown" in capsys.readouterr().out
     entries = [SimpleNamespace(task=name, paid=int(cost))]
     run: Any = SimpleNamespace(
-        name="run", plan=("Single", {}), evaluation_digest="", entries=entries, is_finished=True, fees=0, limit=0
+        name="run",
+        plan=SimpleNamespace(name="Single", parameters={}),
+        evaluation_digest="",
+        entries=entries,
+        is_finished=True,
+        fees=0,
+        limit=0,
     )
     assert _run_document(run, {name: pruned})["paid"] == cost
 

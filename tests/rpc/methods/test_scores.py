@@ -14,7 +14,7 @@ import trio
 from torch import nn
 
 import solvent
-from solvent.formats.state_files import PARTIAL_PREFIX, Manifest
+from solvent.formats.state_files import Manifest
 from solvent.ml.submitter.evaluate_call.results import Evaluation
 from solvent.node.blobs.store import BlobStore
 from solvent.rpc.views import scores
@@ -40,8 +40,7 @@ class Evaluated(NamedTuple):
 
     def find_state_file(self) -> bytes:
         manifest = decode(self.chain.blobs[self.chain.read(proofs.PROOFS, self.evaluation.task).manifest], Manifest)
-        partial = self.chain.blobs[bytes.fromhex(manifest.url.removeprefix(PARTIAL_PREFIX))]
-        return decode(partial, Manifest).states[-1].blob
+        return manifest.states[-1].blob
 
 
 @pytest.fixture(scope="module")

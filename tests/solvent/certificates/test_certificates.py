@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
+from contextlib import nullcontext
 from pathlib import Path
 from unittest import mock
 
@@ -32,6 +33,7 @@ from solvent.runtime.pallets.proofs.settlements import SETTLEMENTS
 from tests.solvent.certificates.chains import PLAN, SOLVER, VERIFIER, read_evidence, start_development, write_evidence
 from tests.solvent.certificates.conftest import Settled
 from tests.support.chain import account
+from tests.support.first_runtimes import omit_later_calls
 
 pytestmark = pytest.mark.extended
 
@@ -107,9 +109,12 @@ def test_a_private_tasks_certificate_holds_only_what_the_chain_shows(dev: Settle
 
 
 @pytest.mark.parametrize("version", [1, 2])
-def test_a_sealed_runtime_gives_a_reduced_certificate_that_names_what_it_lacks(tmp_path: Path, version: int) -> None:
+def test_a_sealed_runtime_gives_a_reduced_certificate_that_names_what_it_lacks(
+    tmp_path: Path, version: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    omit_later_calls(monkeypatch)
     site = start_development(tmp_path, version)
-    with pruning_after(version, 10):
+    with pruning_after(version, 10) if version > 1 else nullcontext():  # version 1 never prunes
         name = site.settle()
         verified = verify_folder(site.certify(name, tmp_path / "fresh"), site.genesis)
         assert read_tasks(tmp_path / "fresh")[0]["lacks"] == ["record", "stakes"]

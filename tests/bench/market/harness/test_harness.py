@@ -35,7 +35,7 @@ def open_market(version: int = DRAFT, preset: str = "mainnet", **options: Any) -
     return market
 
 
-@pytest.fixture(params=[2, DRAFT])
+@pytest.fixture(params=VERSIONS)
 def market(request: pytest.FixtureRequest) -> Iterator[PalletMarket]:
     with open_market(request.param, faster=10) as opened:
         yield opened
@@ -46,10 +46,10 @@ def wealths(market: PalletMarket) -> dict[str, int]:
     return {name: market.wealth(name) for name in PEOPLE}
 
 
-@pytest.mark.thorough(except_cases=["6-mainnet", "7-mainnet", "7-dev"])
+@pytest.mark.thorough(except_cases=["7-mainnet", "7-dev"])
 @pytest.mark.extended
 @pytest.mark.parametrize(
-    ("version", "preset"), [*((one, "mainnet") for one in VERSIONS), (2, "testnet"), (DRAFT, "dev")]
+    ("version", "preset"), [*((one, "mainnet") for one in VERSIONS), (DRAFT, "testnet"), (DRAFT, "dev")]
 )
 def test_the_default_task_pays_its_solver_a_thousand_tokens(version: int, preset: str) -> None:
     with open_market(version, preset) as market:
@@ -118,7 +118,7 @@ def test_a_player_can_hold_back_a_call_and_knows_of_its_forced_error() -> None:
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize(("version", "preset"), [(2, "mainnet"), (DRAFT, "mainnet"), (DRAFT, "dev")])
+@pytest.mark.parametrize(("version", "preset"), [(DRAFT, "mainnet"), (DRAFT, "dev")])
 def test_a_fork_that_executes_every_block_ends_like_one_that_skips_idle_ones(version: int, preset: str) -> None:
     with open_market(version, preset, faster=10) as skipping:
         name = skipping.submit(SUBMITTER, TaskTerms())
@@ -147,7 +147,7 @@ def test_a_jump_leaves_the_state_of_empty_blocks(preset: str) -> None:
 
 
 def test_calls_cost_fees_unless_they_are_dry_runs_and_a_fork_changes_nothing() -> None:
-    rules = Rules.of(2)
+    rules = Rules.of(DRAFT)
     chain = MemoryChain(rules, rules.genesis("mainnet", {SUBMITTER: 10 * TOKEN}))
     too_much = balances.Transfer(account(SOLVER), 20 * TOKEN)
     assert chain.dry_run(SUBMITTER, too_much).code == "InsufficientBalance"

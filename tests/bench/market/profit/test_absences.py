@@ -258,8 +258,7 @@ def test_drawn_games_reach_every_rule_without_a_fault() -> None:
     assert set(counts) >= {"renewals in full blocks"}.union(*REACHED.values()) - {"demands"}
 
 
-@pytest.mark.parametrize("version", [6, VERSION])
-def test_only_a_runtime_with_leases_gets_games_with_absences(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_search_plays_games_with_absences(monkeypatch: pytest.MonkeyPatch) -> None:
     played: list[Strategy] = []
 
     def record(_: Search, strategy: Strategy) -> tuple[None, GameResult]:
@@ -267,10 +266,10 @@ def test_only_a_runtime_with_leases_gets_games_with_absences(version: int, monke
         return None, GameResult(())
 
     monkeypatch.setattr(Search, "run_game", record)
-    search = Search(version, seed=1)
+    search = Search(VERSION, seed=1)
     for _ in range(30):
         search.explore()
-    assert any(strategy.setting.absences for strategy in played) == (version == VERSION)
+    assert any(strategy.setting.absences for strategy in played)
 
 
 def test_the_seeds_draw_every_tactic_and_can_be_replayed() -> None:

@@ -103,12 +103,6 @@ def test_the_command_plays_the_game_of_its_seed_and_counts_the_accidents() -> No
     assert any(name.startswith(ACCIDENTS) and count for name, count in counts.items())
 
 
-def test_an_old_runtime_has_no_games_with_accidents() -> None:
-    result = CliRunner().invoke(command, ["profit", "--accidents"])
-    assert result.exit_code == 2
-    assert "--accidents needs --runtime 6 or later" in result.stderr
-
-
 def test_the_seeds_draw_every_accident_and_forgery_and_can_be_replayed() -> None:
     strategies = [draw_accidents(seed) for seed in range(1, 301)]
     assert {tactic.how for strategy in strategies for tactic in strategy.tactics} >= {*ACCIDENTS, *COPIES, *ROTATIONS}

@@ -10,6 +10,7 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.profit.findings import DEFECT, LATE, REFUSED, UNDECIDABLE
 from solvent.bench.market.profit.game import Game
 from solvent.bench.market.profit.strategies import Setting, Strategy, Tactic
+from solvent.ml.workers.service.supported_runtimes import oldest_supported
 from solvent.runtime.codec import Record, replace
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Reason
@@ -37,9 +38,8 @@ FEW_CALLS = tuple(
     democracy.unlock council.retire
     """.split()  # noqa: SIM905
 )
-FAULTS_OF_VERSION_5 = {
+PAST_EXPLOITS = {
     "a dispute outlives its party": (
-        (UNDECIDABLE, "challenger"),
         Strategy(
             904385525,
             Setting(
@@ -58,10 +58,9 @@ FAULTS_OF_VERSION_5 = {
                 odd_funds=True,
             ),
             (Tactic("mix", MANY_CALLS, size=3), Tactic("bluff", size=10)),
-        ),
+        )
     ),
     "sham disputes buy time elsewhere": (
-        (LATE, "challenger"),
         Strategy(
             1,
             Setting(
@@ -75,13 +74,12 @@ FAULTS_OF_VERSION_5 = {
                 audits=1,
                 balance=2,
                 odd_funds=True,
-                upgrade_after=40,
             ),
             (Tactic("mix", FEW_CALLS, size=3), Tactic("bluff", size=30), Tactic("sham", size=4)),
-        ),
+        )
     ),
 }
-"""Games that the search found. Any change to how members draw their calls, or to task ids, may need new seeds."""
+"""Games that the search found against earlier runtimes."""
 
 
 def build_game(strategy: Strategy) -> Game:
@@ -94,23 +92,11 @@ def list_faults(game: Game) -> set[tuple[str, str]]:
 
 @pytest.mark.extended
 @pytest.mark.thorough
-@pytest.mark.parametrize("name", FAULTS_OF_VERSION_5)
-def test_a_fault_of_version_5_shows_there_and_not_on_the_draft(name: str) -> None:
-    fault, strategy = FAULTS_OF_VERSION_5[name]
-    assert list_faults(Game(Rules.of(5), strategy)) == {fault}
-    on_draft = build_game(strategy._replace(setting=strategy.setting._replace(upgrade_after=0)))
+@pytest.mark.parametrize("name", PAST_EXPLOITS)
+def test_a_past_exploit_fails_on_the_draft(name: str) -> None:
+    on_draft = build_game(PAST_EXPLOITS[name])
     assert not list_faults(on_draft)
     assert on_draft.judge.checks.counts["timeouts on forks"] > 0
-
-
-@pytest.mark.extended
-@pytest.mark.thorough
-def test_an_upgrade_shortens_the_deadline_that_sham_disputes_have_bought() -> None:
-    """The upgrade to version 6 comes as soon as the judge has seen that deadline."""
-    _, strategy = FAULTS_OF_VERSION_5["sham disputes buy time elsewhere"]
-    game = Game(Rules.of(6), strategy._replace(setting=strategy.setting._replace(upgrade_after=10_000)))
-    assert not list_faults(game)
-    assert game.judge.checks.counts["disputes open at an upgrade"] > 0
 
 
 def test_a_broken_invariant_shows_after_its_block() -> None:
@@ -188,7 +174,7 @@ def test_a_demand_may_wait_for_one_largest_placement_of_other_tasks(
 @pytest.mark.extended
 def test_a_game_can_upgrade_while_a_dispute_is_open() -> None:
     game = build_game(FALSE_CHALLENGE._replace(setting=FALSE_CHALLENGE.setting._replace(upgrade_after=45)))
-    assert game.rules.version == RULES_VERSION - 1
+    assert game.rules.version == max(RULES_VERSION - 1, oldest_supported())
     assert not list_faults(game)
     assert game.market.chain.rules.version == RULES_VERSION
     assert game.judge.checks.counts["disputes open at an upgrade"] > 0

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from solvent.bench.market.harness.pallets import PalletMarket
-from solvent.bench.market.harness.rules import VALIDATORS, Rules
+from solvent.bench.market.harness.rules import Rules
 from solvent.chain.rules import rules_of_block
 from solvent.runtime.pallets import proofs, system
 from solvent.runtime.parameters import TOKEN
@@ -56,6 +56,3 @@ def upgraded(market: PalletMarket) -> None:
     assert system.RUNTIME_VERSION.get(state) == draft_version(), "a migration has failed"
     market.chain.commit(state)
     market.chain.rules = market.rules = Rules.of(system.RULES_VERSION)
-    for name in VALIDATORS:
-        if name not in market.workers:
-            market.validator(name)

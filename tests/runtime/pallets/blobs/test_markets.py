@@ -35,6 +35,7 @@ from tests.runtime.pallets.blobs.preset_markets import (
     require_paid,
     upgraded,
 )
+from tests.support.first_runtimes import omit_later_calls
 
 pytestmark = pytest.mark.extended
 
@@ -305,7 +306,10 @@ def test_a_placement_leaves_a_solver_the_time_that_the_slowest_link_needs(preset
         assert seconds >= 1_500 * 2**20 // NETWORK_BANDWIDTH
 
 
-def test_without_holders_an_attempt_from_before_the_upgrade_cannot_be_demanded_of() -> None:
+def test_without_holders_an_attempt_from_before_the_upgrade_cannot_be_demanded_of(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    omit_later_calls(monkeypatch)
     with playing("testnet", version=2) as market:
         task = to_window(market)
         market.set_conduct(SOLVER, offline=True)
@@ -314,7 +318,10 @@ def test_without_holders_an_attempt_from_before_the_upgrade_cannot_be_demanded_o
         require_paid(market, task)
 
 
-def test_a_demand_that_is_open_at_the_upgrade_is_delivered_by_holders_from_before_it() -> None:
+def test_a_demand_that_is_open_at_the_upgrade_is_delivered_by_holders_from_before_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    omit_later_calls(monkeypatch)
     with playing("mainnet", version=2) as market:
         task = to_window(market)
         demand(market, task, 2)
