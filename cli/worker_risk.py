@@ -11,8 +11,7 @@ from dataclasses import dataclass
 
 from solvent.amounts import show_amount
 from solvent.extrinsics.balance_checks import Reader
-from solvent.runtime.pallets import balances, caps, proxy, system, workers
-from solvent.runtime.pallets.workers.consent import CONSENT_SINCE
+from solvent.runtime.pallets import balances, caps, system, workers
 
 
 @dataclass(frozen=True)
@@ -67,10 +66,7 @@ def assess_risk(
         if is_proxy:
             return Risk(capped, True, stakes)
 
-    if chain.read(system.RUNTIME_VERSION) < proxy.SINCE:
-        remedy = "this chain has no proxies to cap it, so keep less in the account"
-    else:
-        remedy = "to lower it, sign with a proxy from `solvent proxy add --cap`"
+    remedy = "to lower it, sign with a proxy from `solvent proxy add --cap`"
     balance = chain.read(balances.ACCOUNTS, account) or balances.EMPTY
     owned = balance.free + balance.held
     if stakes is not None and owned <= stakes.amount:
@@ -91,13 +87,12 @@ def _bound_stakes(chain: Reader, account: bytes, role: str, bond: int, max_stake
     most = max(bond, bonded)  # a worker raises its bond to the option, and never lowers it
 
     jobs = market.maximum_capacity
-    has_terms = chain.read(system.RUNTIME_VERSION) >= CONSENT_SINCE
-    if has_terms and max_stake is not None:
+    if max_stake is not None:
         within_terms = locked + jobs * max_stake  # open jobs may be older than the option
         if within_terms < most:
             return Loss(within_terms, f"to lower it, reduce --max-stake, which holds for each of {jobs} jobs")
     if most > max(bonded, market.minimum_bond):
         return Loss(most, "to lower it, reduce --bond")
-    if has_terms and (effective_below := (most - locked) // jobs):
+    if effective_below := (most - locked) // jobs:
         return Loss(most, f"to lower it, set --max-stake below {show_amount(effective_below, 'down')}")
     return Loss(most, "no option lowers it")

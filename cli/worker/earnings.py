@@ -48,8 +48,6 @@ class Earnings:
     tasks: dict[str, TaskEarnings] = field(default_factory=dict)
     fees: Counter[str] = field(default_factory=Counter)
     """By ``pallet.call``, and by the other purposes in `solvent.rpc.index.earnings.FEE_ROLES`."""
-    has_task_fees: bool = True
-    """Whether the node says which task a call is about. Releases up to 0.5.0 do not."""
     indexed_from: int = 0
     """The block before which the node knows no earnings or fees."""
 
@@ -74,8 +72,8 @@ class Earnings:
                 "time": earnings.time or None,
                 "earned": _texts(earnings.earned),
                 "penalties": str(earnings.penalties),
-                "fees": str(earnings.fees) if self.has_task_fees else None,
-                "net": str(earnings.net) if self.has_task_fees else None,
+                "fees": str(earnings.fees),
+                "net": str(earnings.net),
             }
             for task, earnings in self._newest_first()
         ]
@@ -103,8 +101,8 @@ class Earnings:
                 ", ".join(sorted(earnings.earned)),
                 show_amount(earnings.earned.total()),
                 show_amount(earnings.penalties),
-                show_amount(earnings.fees) if self.has_task_fees else "unknown",
-                show_amount(earnings.net) if self.has_task_fees else "unknown",
+                show_amount(earnings.fees),
+                show_amount(earnings.net),
             ]
             for task, earnings in self._newest_first()
         ]
@@ -136,9 +134,7 @@ def _count_call(report: Earnings, item: dict[str, Any]) -> None:
     call = item["extrinsic"]
     fee = int(call["fee"])
     report.fees[f"{call['pallet']}.{call['call']}"] += fee
-    if "task" not in call:
-        report.has_task_fees = False
-    elif call["task"] is not None and fee:
+    if call["task"] is not None and fee:
         _task(report, call["task"], item).fees += fee
 
 
@@ -157,8 +153,7 @@ def _bonds_of_disputes(item: dict[str, Any], address: str) -> Iterator[dict[str,
 def _count(report: Earnings, earning: dict[str, Any]) -> None:
     task = _task(report, earning["task"], earning)
     if earning["role"] == STORAGE:
-        purpose = earning.get("feeFor") or STORAGE  # nodes up to 0.4.0 have no such key
-        report.fees[purpose] += int(earning["amount"])
+        report.fees[earning["feeFor"]] += int(earning["amount"])
         task.fees += int(earning["amount"])
     elif earning["kind"] == "slashed":
         task.penalties += int(earning["amount"])
@@ -182,9 +177,7 @@ def print_earnings(report: Earnings) -> None:
         columns = ["last change", "task", "role", ">earned", ">penalties", ">fees", ">net"]
         print_table("Tasks, newest first", columns, report.rows())
         other_fees = report.fees.total() - sum(task.fees for task in report.tasks.values())
-        if not report.has_task_fees:
-            say("This node is too old to report fees by task. The total includes them.")
-        elif other_fees:
+        if other_fees:
             say(f"The total also includes {show_amount(other_fees)} of fees for no task, such as for registering.")
         say("")
     else:

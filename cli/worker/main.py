@@ -318,9 +318,9 @@ def _strategy_options(role: str) -> Callable[[Any], Any]:
 def solver(states_url: str, corrupt_step: int | None, corrupt_value: int | None, **options: Any) -> None:
     """Run a solver: accept tasks, train them, post proofs and defend them.
 
-    The solver must accept and prove each task it is drawn for in time, or part of its bond is slashed. From runtime
-    version 7, it can be replaced and fined within minutes if it goes offline while it trains. Checkpoints stay in
-    --work-dir until the task ends, because any segment can be disputed until then.
+    The solver must accept and prove each task it is drawn for in time, or part of its bond is slashed. It can be
+    replaced and fined within minutes if it goes offline while it trains. Checkpoints stay in --work-dir until the task
+    ends, because any segment can be disputed until then.
     """
     from solvent.ml.adversaries.cheats import solver_strategy
     from solvent.ml.workers.solver import Solver
@@ -471,6 +471,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.caching import CachingClient
     from solvent.client import Client
     from solvent.ml.adversaries.silence import with_silence
+    from solvent.ml.workers.migrations import migrate_folder
     from solvent.ml.workers.resources.limits import Limits, default_memory, hold_memory, usable_disk
     from solvent.ml.workers.service.departure import idle_while_departed
     from solvent.ml.workers.service.jobs import ThreadedJobs
@@ -527,7 +528,13 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
                 log.event("metrics_served", port=port)
             with monitor.running():
                 # Jobs may take longer to stop than a supervisor waits, so the worker leaves the draw first.
-                run(worker, options["patience"], partial(_leave_draw, worker), NodeWait(session, client).must_wait)
+                run(
+                    worker,
+                    options["patience"],
+                    on_stop=partial(_leave_draw, worker),
+                    must_wait=NodeWait(session, client, role).must_wait,
+                    on_start=partial(migrate_folder, session),
+                )
             if options.get("no_rejoin"):
                 idle_while_departed(session)
     except (SolventError, OSError) as error:

@@ -23,6 +23,7 @@ from solvent.extrinsics.balance_checks import require_balance
 from solvent.keys import ProxySeed, account_of
 from solvent.machine.resources import available_memory
 from solvent.machine.sizes import measure_size
+from solvent.ml.workers.service.supported_runtimes import describe_unsupported_runtime
 from solvent.node.keystore import PASSWORD_VARIABLE, Keystore
 from solvent.proxies import find_proxy, find_worker_key, list_proxies
 from solvent.runtime.crypto import from_ss58, public_key, to_ss58
@@ -124,6 +125,9 @@ def _check_chain(client: Client) -> Iterator[Check]:
     version = client.read(system.RUNTIME_VERSION)
     if not is_released(version) and version != draft_version():
         yield Check("node", f"its chain runs runtime {describe_version(version)}", advise(version))
+    elif unsupported := describe_unsupported_runtime(client):
+        finding, _, advice = unsupported.partition("; ")
+        yield Check("node", finding, advice)
     else:
         yield Check("node", f"{client.url} answers, and this release supports its runtime version")
     latest = client.read(timestamp.NOW)

@@ -12,7 +12,7 @@ from solvent.cli.node_warnings import read_indexed_from
 from solvent.cli.output import format_amount, print_table, say, show_amount
 from solvent.cli.worker.obstacles import list_fines, print_fines, print_processes
 from solvent.client import Client
-from solvent.errors import InsufficientBalance, RpcFailed
+from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.rpc.views.eligibility import Eligibility
 from solvent.runtime.crypto import to_ss58
@@ -46,16 +46,8 @@ def read_eligibilities(client: Client, account: bytes) -> list[Eligibility]:
     return eligibilities
 
 
-def _ask_node(client: Client, account: bytes) -> dict[str, Any]:
-    """Query `workers_standing`. Returns an empty result if the node cannot report it, as in release 0.1.0."""
-    try:
-        return dict(client.call("workers_standing", to_ss58(account)))
-    except RpcFailed:
-        return {"roles": [], "today": None, "week": None}
-
-
 def _fetch_presence(client: Client, worker: Worker) -> dict[str, Any]:
-    """Return a worker's ``presence`` and ``lastSeen``. Both are None without a lease, as on earlier runtimes."""
+    """Return a worker's ``presence`` and ``lastSeen``. Both are None without a lease."""
     has_lease = client.read(workers.LEASES, (worker.account, worker.role)) is not None
     roles = client.call("workers_get", to_ss58(worker.account))["roles"] if has_lease else []
     listed: dict[str, Any] = next((role for role in roles if role["role"] == worker.role), {})
@@ -89,7 +81,8 @@ def _find_pause(worker: Worker, processes: Sequence[dict[str, Any]]) -> str:
 def status_document(client: Client, account: bytes, processes: Sequence[dict[str, Any]] = ()) -> dict[str, Any]:
     """Return a worker's status as JSON. ``processes`` are those of `read_processes`."""
     free = (client.read(balances.ACCOUNTS, account) or balances.EMPTY).free
-    told, eligibilities = _ask_node(client, account), read_eligibilities(client, account)
+    told = client.call("workers_standing", to_ss58(account))
+    eligibilities = read_eligibilities(client, account)
     reasons = {role["role"]: {entry["reason"]: entry["tasks"] for entry in role["passedBy"]} for role in told["roles"]}
     return {
         "account": to_ss58(account),

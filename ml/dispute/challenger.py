@@ -32,10 +32,6 @@ class Challenger:
         # Where none differs, the own replay went wrong here, and the game is lost: the sooner, the better for both.
         return SelectOperand(_first_difference(game.operands, operands) or 0)
 
-    def prepare(self, game: Game) -> None:
-        """Do the replay for a tree whose root the defender has posted, ahead of the next selection."""
-        self.trees.current(game)
-
     def _select(self, game: Game) -> Move | None:
         cursor = game.cursor
         mine = self.trees.current(game).descendants(cursor.height, cursor.index)

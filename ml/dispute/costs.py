@@ -13,7 +13,6 @@ operation's time does not depend on its operands, which is untrue of subnormals 
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -113,7 +112,7 @@ class _Work(NamedTuple):
         return max(in_one_task, in_many_tasks, 0.0)
 
 
-def compute_overrun(workload: Workload, speed: float, overhead_speed: float = math.inf) -> Overrun:
+def compute_overrun(workload: Workload, speed: float, overhead_speed: float) -> Overrun:
     """Bound the time that disputes take beyond the chain's replay times, at ``speed`` operations per second.
 
     :param overhead_speed: the operations per second at which the chain adds time for hashing and interpreting.

@@ -208,14 +208,10 @@ class Trees:
         return self.trace(game.step, game.value, game.element)
 
     def _store(self, leaves: Iterable[bytes]) -> Tree:
-        return build_tree(leaves, self._scratch)
+        return build_tree(leaves, self.tracer.scratch)
 
     def _store_tensor(self, data: Buffer) -> Tree:
-        return build_tensor_tree(data, self._scratch)
-
-    @property
-    def _scratch(self) -> Scratch:
-        return getattr(self.tracer, "scratch", None) or Scratch()  # tracers written for 0.5.0 have none
+        return build_tensor_tree(data, self.tracer.scratch)
 
     def _get(self, key: Hashable, build: Callable[[], Tree]) -> Tree:
         if key not in self._built:

@@ -6,7 +6,7 @@ Earlier blobs are not re-encrypted. Plain keys exist only on the machines of the
 A reader's box is public, and does not say who sealed it, so anybody can copy it into a task of their own. The chain
 leaves no room in a box for more than keys. So a key is 160 random bits and a 96-bit *tag*: the MAC of the submitter's
 account under those bits (keyed BLAKE2b, RFC 7693). A box cannot be changed without opening it, so the tag of its newest
-key vouches for the older ones too. That is how a rotation rescues the untagged keys of releases up to 0.6.0.
+key vouches for the older ones too. That is how a rotation rescues a task on chain whose keys are untagged.
 """
 
 from __future__ import annotations
@@ -116,6 +116,6 @@ def _open_as_proxy(secret_key: ProxySeed, box: bytes) -> bytes:
     except NotForThisKey:
         raise ArtifactError(
             f"the task is private, and its keys were shared with {to_ss58(secret_key.account)} but not with this "
-            "proxy: the task is older than the proxy, or its submitter runs an older release; the account's own key "
+            "proxy: the task is older than the proxy, or its submitter left proxies out; the account's own key "
             "can read it"
         ) from None

@@ -36,8 +36,8 @@ from solvent.runtime.vm.program import Input, Named, Program
 INTERIM = b"interim:"
 """The salt prefix of an intermediate task. Only its submitter continues from it, and reads partial checkpoints."""
 READS_PARTIAL = b"partial:"
-"""The salt prefix of a task whose result needs no full file. Releases 0.1.0 and 0.2.0 never set it, and 0.4.0 only for
-a task that starts from another."""
+"""The salt prefix of any other task. Without one of these prefixes, a solver of the previous release would also upload
+the result as a full file. The ids of a paid run's later tasks depend on them."""
 Name = Callable[[Path, bytes | None], bytes]
 """name(a file, its root if that is known): the root of the blob that it would be."""
 

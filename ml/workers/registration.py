@@ -123,7 +123,7 @@ def _pause_without_hardware(session: Session, supply: Supply, record: Worker | N
         return replace(offer, capacity=0)
     if session.metrics.paused is not None and record is not None and record.capacity:
         session.metrics.paused = None
-        session.log.event("ask_resumed", reason="the worker can compute again")
+        session.log.event("ask_resumed", reason="the worker can take jobs again")
     return offer
 
 
@@ -190,10 +190,7 @@ def _is_paused_by_worker(session: Session, record: Worker | None) -> bool:
 
 
 def _state_terms(session: Session, terms: workers.SetTerms) -> None:
-    """Put the worker's terms on chain, if the runtime has them. Otherwise it declines what they exclude."""
-    in_force = session.chain.read(system.RUNTIME_VERSION)
-    if min(in_force, worker_version(in_force)) < consent.CONSENT_SINCE:
-        return
+    """Put the worker's terms on chain, unless it has them."""
     stated: workers.Terms | None = session.chain.read(workers.TERMS, (session.account, terms.role))
     if stated is not None:
         on_chain = workers.SetTerms(
@@ -208,24 +205,20 @@ def _state_terms(session: Session, terms: workers.SetTerms) -> None:
 
 
 def declare_rules(session: Session, role: str) -> None:
-    """Declare this release's runtime version, if the chain has another. Version 1 has no declarations."""
+    """Declare this release's runtime version, if the chain has another."""
     declared: workers.Knowledge | None = session.chain.read(workers.KNOWLEDGE, (session.account, role))
-    in_force = session.chain.read(system.RUNTIME_VERSION)
-    version = worker_version(in_force)
-    if in_force > system.FIRST_RULES and (declared is None or declared.rules != version):
+    version = worker_version(session.chain.read(system.RUNTIME_VERSION))
+    if declared is None or declared.rules != version:
         session.call("workers", workers.Declare(role, version))
         session.log.event("rules_declared", version=version)
 
 
 def _limits_to_state(session: Session, role: str) -> tuple[workers.SetLimits, ...]:
-    """Return the call that declares this worker's memory and disk limits, unless the chain has them. Runtime version 1
-    has no such call."""
+    """Return the call that declares this worker's memory and disk limits, unless the chain has them."""
     stated: workers.Limits | None = session.chain.read(workers.LIMITS, (session.account, role))
     own = session.reservations.limits if session.cluster else session.limits
     limits = workers.Limits(min(own.memory, MAXIMUM_AMOUNT), min(own.disk, MAXIMUM_AMOUNT))
     if stated == limits or (stated is None and own is UNLIKELY_REACHED):
-        return ()
-    if session.chain.read(system.RUNTIME_VERSION) <= system.FIRST_RULES:
         return ()
     return (workers.SetLimits(role, limits.memory, limits.disk),)
 
@@ -291,7 +284,7 @@ def require_registrable(chain: Chain, role: str, offer: Offer) -> None:
         for _, worker in chain.items(workers.WORKERS)
         if worker.role == role and worker.bond and not worker.jobs
     ]
-    if not idle_bonds or chain.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
+    if not idle_bonds:
         raise OfferNotPossible(f"{full}: wait until one is free")
     if min(idle_bonds) >= offer.bond:
         raise OfferNotPossible(f"{full}: a --bond above {format_amount(min(idle_bonds))} gets one")
@@ -369,3 +362,21 @@ def pause(session: Session, role: str) -> None:
     if record is not None and record.bond and record.capacity:
         session.call("workers", workers.SetAsk(role, record.price, 0))
         session.log.event("paused")
+
+
+def stand_by(session: Session, role: str) -> None:
+    """Pause the ask of an earlier process, so that a worker which cannot begin yet is not drawn and fined. Its first
+    turn resumes the ask.
+
+    :raises HasLeft: if its owner has unbonded since.
+    """
+    if session.metrics.record is not None:  # it has begun, so this node's state is old
+        return
+    record: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
+    if session.metrics.paused is None:
+        if record is not None and record.bond:
+            pause(session, role)
+            session.metrics.paused = record.bond + record.slashed
+    elif not _is_paused_by_worker(session, record):
+        record_departure(session)
+        raise HasLeft(f"the owner of {session.address} has unbonded it as a {role}")

@@ -23,14 +23,12 @@ from solvent.formats.state_files import METRICS_FRAGMENT
 from solvent.ml.dispute import Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.tolerant.magnitudes import MagnitudeMeter, to_float
-from solvent.ml.training.checkpoints.full_checkpoints import list_whole, put_whole
+from solvent.ml.training.checkpoints.full_manifests import rebuild_full_manifest
 from solvent.ml.training.checkpoints.loss_log import LOSS_FILE
 from solvent.ml.training.checkpoints.metric_log import METRIC_FILE
-from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
-from solvent.ml.training.checkpoints.store import Manifest
-from solvent.ml.training.proof import INTERIM, READS_PARTIAL, Blobs, checkpoint_steps, upload_manifest, upload_proof
+from solvent.ml.training.checkpoints.store import Manifest, encode_manifest
+from solvent.ml.training.proof import Blobs, checkpoint_steps, upload_manifest, upload_proof
 from solvent.ml.training.replay import State, StepRunner
-from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.admission.declining import prepare_or_decline
 from solvent.ml.workers.admission.dispute_limits import require_playable
 from solvent.ml.workers.admission.resuming import readmit
@@ -66,6 +64,7 @@ from solvent.pacing import due_at
 from solvent.proven import read_task
 from solvent.runtime.codec import encode
 from solvent.runtime.codec import replace as change
+from solvent.runtime.commitments import tensor_root
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallets import disputes, groups, proofs, system, tasks, workers
 from solvent.runtime.pallets.disputes import Dispute
@@ -83,8 +82,6 @@ FINED_FOR = {ASSIGNED: "accept", TRAINING: "train"}
 HEARTBEAT = "tasks.Heartbeat"
 REPORTS_SHARE = 10
 """Heartbeats between the first and the last step may cost the solver's fee divided by this."""
-RULES_OF_0_2_0 = 2
-"""The newest runtime version that a task of release 0.2.0 can need, as it does for uploaded weights."""
 
 
 class Solver(HasStrategy):
@@ -95,7 +92,7 @@ class Solver(HasStrategy):
         self.session = session
         self.states_url = states_url.rstrip("/")
         self.offer = offer
-        self.uploader = LazyUploader(session, self._find_frozen)
+        self.uploader = LazyUploader(session)
         self._task_inputs: dict[bytes, TaskInputs] = {}
         self._admitted: dict[bytes, TaskInputs] = {}
         """The tasks that have their reservations. These inputs may lack the samples."""
@@ -201,8 +198,7 @@ class Solver(HasStrategy):
             if task_id not in self._task_inputs:
                 is_taken = task.status != ASSIGNED
                 self._require_unserved_if_private(task_id)
-                fetched = fetch_task_inputs(self.session, task_id, task.spec, trains=True, is_taken=is_taken)
-                task_inputs = self._choose_format(fetched)
+                task_inputs = fetch_task_inputs(self.session, task_id, task.spec, trains=True, is_taken=is_taken)
                 if not is_taken:
                     self._take_own_start(task_inputs)
                 self._task_inputs[task_id] = task_inputs
@@ -214,16 +210,12 @@ class Solver(HasStrategy):
         """Reserve room for an accepted task, once. The result can read states without waiting for the samples."""
         if task_id not in self._admitted:
             self._require_unserved_if_private(task_id)
-            self._admitted[task_id] = self._choose_format(readmit(self.session, task_id, task.spec, trains=True))
+            self._admitted[task_id] = readmit(self.session, task_id, task.spec, trains=True)
         return self._admitted[task_id]
 
     def _require_unserved_if_private(self, task_id: bytes) -> None:
         if self.states_url and find_readers(self.session, task_id) is not None:
             require_unserved(self.session, task_id)
-
-    def _choose_format(self, task_inputs: TaskInputs) -> TaskInputs:
-        # Verifiers of release 0.1.0 read full checkpoints. With lazy upload, those can be built when they ask.
-        return replace(task_inputs, may_be_partial=task_inputs.may_be_partial or self.uploader.takes(task_inputs))
 
     def _store_of(self, task_id: bytes, task: Task) -> ProofStore:
         """Return the checkpoints of the proof that is on chain."""
@@ -254,9 +246,6 @@ class Solver(HasStrategy):
             task_inputs.find(task_inputs.left_out)
         else:
             task_inputs.start()
-
-    def _find_frozen(self, task_id: bytes, wanted: Sequence[Elsewhere]) -> Tensors:
-        return self._admit(task_id, self.session.chain.read(tasks.TASKS, task_id)).find(wanted)
 
     def _accept(self, task_id: bytes, task: Task) -> bool:
         def prepare() -> None:
@@ -400,6 +389,7 @@ class Solver(HasStrategy):
             magnitudes = self._measure_magnitudes(task_inputs)
             moved = [f"{to_float(magnitude):.4g}" for magnitude in magnitudes]
             session.log.event("magnitudes", task=task_id.hex(), moved=moved)
+        self._published.add(task_id)
         self._attach_losses(task_inputs)
         session.call("proofs", proofs.RegisterProof(task_id, roots, magnitudes, blob))
         session.log.event("proof_registered", task=task_id.hex(), checkpoints=len(roots), manifest=blob.hex())
@@ -407,13 +397,19 @@ class Solver(HasStrategy):
     def _republish(self, task_id: bytes, task: Task) -> bool:
         """Upload a proof that an earlier process registered, since the node that had it may be gone."""
         task_inputs = self.inputs_of(task_id, task)
-        self._publish(task_id, task_inputs, {}, self._keeps_states(task_id, task_inputs))
+        manifest, blob = self._publish(task_id, task_inputs, {}, self._keeps_states(task_id, task_inputs))
+        registered = self._store_of(task_id, task).proof.manifest
+        if registered != blob and find_readers(self.session, task_id) is None:
+            full_manifest = rebuild_full_manifest(manifest, task_inputs.folder, task_inputs.find)
+            if tensor_root(encode_manifest(full_manifest)) == registered:
+                upload_manifest(self.session.chain, self.session.secret_key, full_manifest)
+        self._published.add(task_id)
         return True
 
     def _publish(
         self, task_id: bytes, task_inputs: TaskInputs, blob_roots: Mapping[int, bytes], is_kept: bool
     ) -> tuple[Manifest, bytes]:
-        """Upload what the node lacks of a proof. Return its manifest, and the blob that the chain names."""
+        """Upload what the node lacks of a proof. Return its manifest, and the manifest's blob root."""
         session = self.session
         spec = task_inputs.spec
         shared = self._blobs_for(task_id)
@@ -431,16 +427,13 @@ class Solver(HasStrategy):
         if (metrics_root := self._upload_metrics(task_inputs)) is not None:
             manifest = change(manifest, url=f"{manifest.url}{METRICS_FRAGMENT}{metrics_root.hex()}")
         blob = upload_manifest(shared, session.secret_key, manifest)
-        if task_inputs.program.newest.since == system.FIRST_RULES and find_readers(session, task_id) is None:
-            blob = self._upload_full_manifest(task_inputs, manifest, blob)
-        self._published.add(task_id)
         return manifest, blob
 
     def _attach_losses(self, task_inputs: TaskInputs) -> None:
         """Upload the loss of every step, and name it on chain. The proof does not wait for that, or depend on it."""
         session = self.session
         path = task_inputs.folder / LOSS_FILE
-        if not task_inputs.program.program.metrics or session.chain.read(system.RUNTIME_VERSION) < tasks.CURVES_SINCE:
+        if not task_inputs.program.program.metrics:
             return
         try:
             if path.exists() and session.chain.read(tasks.CURVES, task_inputs.task) is None:
@@ -468,26 +461,6 @@ class Solver(HasStrategy):
     def _share_start(self, task_inputs: TaskInputs) -> None:
         if task_inputs.start_state is not None:
             task_inputs.start_state.share(task_inputs.left_out)
-
-    def _upload_full_manifest(self, task_inputs: TaskInputs, partial_manifest: Manifest, root: bytes) -> bytes:
-        """Upload the manifest of full checkpoints that programs of release 0.1.0 expect, and return its root.
-
-        If 0.1.0 or 0.2.0 may have submitted the task, also upload the last full checkpoint, since the result must
-        outlive this solver.
-        """
-        shared = self._blobs_for(task_inputs.task)
-        secret_key = self.session.secret_key
-        whole = list_whole(partial_manifest, root, task_inputs.folder, task_inputs.find)
-        if whole.states == partial_manifest.states:
-            return root
-        last = whole.states[-1]
-        needed = self.session.chain.read(tasks.NEEDS, task_inputs.task) or system.FIRST_RULES
-        may_be_old_submitter = needed <= RULES_OF_0_2_0 and not task_inputs.spec.salt.startswith(
-            (INTERIM, READS_PARTIAL)
-        )
-        if last != partial_manifest.states[-1] and may_be_old_submitter:
-            put_whole(shared, secret_key, task_inputs.store.path(last.step, last.root), task_inputs.find, last.blob)
-        return upload_manifest(shared, secret_key, whole)
 
     def _measure_magnitudes(self, task_inputs: TaskInputs) -> tuple[int, ...]:
         """Return each segment's magnitude, for a tolerant proof."""

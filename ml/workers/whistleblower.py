@@ -5,8 +5,8 @@ commits to a challenge in the window, and reveals it afterwards. It needs no reg
 that it stakes. It also checks verifiers' profiles of tolerant tasks. It joins and leaves by its own estimate of income
 (`expected_reward`), and logs why. It logs its earnings from a task when the task leaves its solver.
 
-From runtime version 4 on it demands only the states of audited segments, which cost it only transaction fees. It
-skips any other state that the solver does not serve.
+It demands only the states of audited segments, which cost it only transaction fees. It skips any other state that the
+solver does not serve.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from solvent.ml.workers.service.strategy import HasStrategy, Strategy
 from solvent.ml.workers.tolerant.challenges import check_reports
 from solvent.ml.workers.tolerant.profiling import is_profile_in_window, question_profile
 from solvent.proven import read_task
-from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks, workers
+from solvent.runtime.pallets import profiles, proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.board import LIVE_STATUSES, is_quiet, is_unaudited
 from solvent.runtime.pallets.proofs.rewards import compute_winner_share
@@ -226,8 +226,7 @@ class Whistleblower(HasStrategy):
         states that its solver withholds, all at once. Return whether anything was done."""
         if self.demander.waits(proved.id):
             return False
-        has_free_demands = self.session.chain.read(disputes.DEMANDS_SINCE) > 0
-        free_segments = proofs.list_audited_states(proved.spec, board) if has_free_demands else []
+        free_segments = proofs.list_audited_states(proved.spec, board)
 
         def keep(segment: int) -> None:
             state = self.auditor.state_before(proved, segment)
@@ -244,7 +243,7 @@ class Whistleblower(HasStrategy):
         has_sent_call = False
         is_waiting = False
         for state in missing:
-            if not has_free_demands or state.segment in free_segments or isinstance(state, StateForged):
+            if state.segment in free_segments or isinstance(state, StateForged):
                 if self.demander.request_state(proved.id, proved.task.attempt, b"", state, board.window):
                     has_sent_call = True
                 is_waiting = True

@@ -20,12 +20,13 @@ from solvent.runtime.parameters import TOKEN
 SOLVER, VERIFIER, ATTACKER = "//Solver", "//Verifier", "//Attacker"
 BALANCE, BOND = 10_000 * TOKEN, 2_000 * TOKEN
 SALT = bytes(32)
-VERSIONS = [4, 5, system.RULES_VERSION]
 
 
-def open_market(version: int = system.RULES_VERSION) -> PalletMarket:
+def open_market() -> PalletMarket:
     people = {SOLVER: BALANCE, VERIFIER: 10**5 * TOKEN, ATTACKER: 10**6 * TOKEN, "//Submitter": BALANCE}
-    market = PalletMarket(Rules.of(version), "mainnet", people, faster=50, parameters={"blobs": {"receipts": 0}})
+    market = PalletMarket(
+        Rules.of(system.RULES_VERSION), "mainnet", people, faster=50, parameters={"blobs": {"receipts": 0}}
+    )
     market.price = 1
     return market
 
@@ -80,10 +81,8 @@ def attack_during_outage(market: PalletMarket, plans: Sequence[TaskTerms]) -> No
 
 
 @pytest.mark.extended
-@pytest.mark.thorough(except_cases=[str(system.RULES_VERSION)])
-@pytest.mark.parametrize("version", VERSIONS)
-def test_one_outage_costs_nearly_the_stated_stakes_whatever_the_capacity(version: int) -> None:
-    with open_market(version) as market:
+def test_one_outage_costs_nearly_the_stated_stakes_whatever_the_capacity() -> None:
+    with open_market() as market:
         risk = assess(market, max_stake=BOND // 2)
         start_workers(market, capacity=1, max_stake=BOND // 2)
         attack_during_outage(market, [plan_with_stake(market, BOND // 2, steps) for steps in (4, 8)])
@@ -93,10 +92,8 @@ def test_one_outage_costs_nearly_the_stated_stakes_whatever_the_capacity(version
 
 
 @pytest.mark.extended
-@pytest.mark.thorough(except_cases=[str(system.RULES_VERSION)])
-@pytest.mark.parametrize("version", VERSIONS)
-def test_a_proxy_loses_nearly_its_cap_and_is_then_drawn_for_no_more(version: int) -> None:
-    with open_market(version) as market:
+def test_a_proxy_loses_nearly_its_cap_and_is_then_drawn_for_no_more() -> None:
+    with open_market() as market:
         market.step([(SOLVER, workers.Register("solver", 3 * BOND, 1, 0))])
         market.use_proxy(SOLVER, cap=BOND)
         risk, before = assess(market), market.wealth(SOLVER)
@@ -155,12 +152,3 @@ def test_the_accounts_own_key_is_not_capped_by_its_proxy() -> None:
         assert (risk.total.amount, risk.is_capped, risk.stakes) == (market.wealth(SOLVER), False, None)
         solver = assess_risk(market.connection(SOLVER), account(SOLVER), False, "solver", 2 * BOND)
         assert (solver.total.amount, solver.stakes.amount) == (market.wealth(SOLVER), BOND)
-
-
-@pytest.mark.extended
-def test_a_runtime_without_terms_and_proxies_is_promised_neither() -> None:
-    with open_market(2) as market:
-        market.step([(SOLVER, workers.Register("solver", BOND, 1, 0))])
-        risk = assess(market, max_stake=TOKEN)
-    assert risk.stakes.amount == BOND
-    assert "--" not in risk.describe()

@@ -15,7 +15,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.ml.adversaries.verifiers import verifier_strategy
-from solvent.runtime.pallets import balances, disputes, proofs, tasks, workers
+from solvent.runtime.pallets import balances, disputes, proofs, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
 from tests.runtime.pallets.blobs.preset_markets import (
     FEES,
@@ -171,14 +171,14 @@ def name_scenario(scenario: UpgradeScenario) -> str:
     return scenario.begin.__name__
 
 
-@pytest.mark.parametrize("version", [4, 6])
+@pytest.mark.parametrize("version", [4, system.RULES_VERSION - 1])
 @pytest.mark.parametrize("scenario", STORIES, ids=name_scenario)
 def test_a_task_ends_correctly_after_an_upgrade_in_its_decisive_stage(scenario: UpgradeScenario, version: int) -> None:
     upgrade_at_each_stage(scenario, version, lambda stage: scenario.reaches in stage)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("version", [4, 5, 6])
+@pytest.mark.parametrize("version", range(4, system.RULES_VERSION))
 @pytest.mark.parametrize("scenario", STORIES, ids=name_scenario)
 def test_a_task_ends_correctly_after_an_upgrade_in_any_stage(scenario: UpgradeScenario, version: int) -> None:
     upgrade_at_each_stage(scenario, version, lambda stage: True)

@@ -1,4 +1,4 @@
-"""Today's kernels take shortcuts, and the real release 0.6.0's take none. Each passes the other's full audit."""
+"""Today's workers, whose kernels take shortcuts, and those of the last release pass each other's full audit."""
 
 from __future__ import annotations
 
@@ -15,17 +15,15 @@ from solvent.ml.exact.cuda.code_cache import cached
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.workers import SOLVER, VERIFIER
 from tests.compat.builds import CURRENT, Build, are_workers_ready, wait_for, worker_arguments
-from tests.support.sealed import ALL_COMMITS, unpack_release
+from tests.support.sealed import ALL_COMMITS, LAST_RELEASE, unpack_release
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(1800), pytest.mark.usefixtures("sealed_only")]
-
-RELEASE = "0.6.0"
 
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory: pytest.TempPathFactory) -> Build:
     """The release with its own C kernels. They take minutes to compile, and so are cached."""
-    build = Build(unpack_release(RELEASE, tmp_path_factory.mktemp("release") / "sources"))
+    build = Build(unpack_release(LAST_RELEASE, tmp_path_factory.mktemp("release") / "sources"))
     library = build.sources / "ml/exact/_kernels.abi3.so"
 
     def compile_kernels() -> bytes:
@@ -33,7 +31,7 @@ def release(tmp_path_factory: pytest.TempPathFactory) -> Build:
             build.python("setup.py", "build_ext", "--inplace")
         return library.read_bytes()
 
-    library.write_bytes(cached((ALL_COMMITS[RELEASE], platform.platform()), compile_kernels))
+    library.write_bytes(cached((ALL_COMMITS[LAST_RELEASE], platform.platform()), compile_kernels))
     loaded = build.python("-c", "from solvent.ml.exact.kernels import _kernels; print(_kernels.__file__)")
     assert library.samefile(loaded.strip())
     return build

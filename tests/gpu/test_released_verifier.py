@@ -1,4 +1,4 @@
-"""A verifier of release 0.6.1 passes the full audit of what this build's solver trains, on the stand-in or on the CPU.
+"""A verifier of the last release passes the full audit of what this build's solver trains, on the stand-in or the CPU.
 
 The release is not compiled here, so it replays with its NumPy kernels.
 """
@@ -22,7 +22,7 @@ from solvent.runtime.pallets import workers
 from tests.compat.builds import Build, worker_arguments
 from tests.gpu.stand_in import StandIn
 from tests.support.node import running_node
-from tests.support.sealed import unpack_release
+from tests.support.sealed import LAST_RELEASE, unpack_release
 
 STEPS = 2
 TASK = """
@@ -60,8 +60,8 @@ def test_a_released_verifier_passes_every_segment_of_a_transformer(
 ) -> None:
     for name, value in gpu.environment().items():
         monkeypatch.setenv(name, value)
-    release = Build(unpack_release("0.6.1", tmp_path / "release"))
-    assert release.read_version() == "0.6.1"
+    release = Build(unpack_release(LAST_RELEASE, tmp_path / "release"))
+    assert release.read_version() == LAST_RELEASE
     file = tmp_path / "task.py"
     file.write_text(TASK.format(steps=STEPS, scale=SCALES[values]))
     bundle = capture(file, tmp_path / "bundle")

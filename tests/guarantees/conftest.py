@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from solvent.ml.workers.service.supported_runtimes import oldest_supported
 from solvent.runtime.pallets import system
 
 
-@pytest.fixture(params=[4, system.RULES_VERSION], ids="version {}".format)
+@pytest.fixture(params=sorted({oldest_supported(), system.RULES_VERSION}), ids="version {}".format)
 def version(request: pytest.FixtureRequest) -> int:
     return int(request.param)

@@ -25,9 +25,9 @@ pytestmark = pytest.mark.extended
 
 
 @contextmanager
-def open_market(version: int = system.RULES_VERSION) -> Iterator[PalletMarket]:
+def open_market() -> Iterator[PalletMarket]:
     people = dict.fromkeys((SUBMITTER, VERIFIER, FIRST, SECOND, EXPENSIVE, SMALL_BOND), 1_000_000 * TOKEN)
-    with PalletMarket(Rules.of(version), "testnet", people, faster=20) as market:
+    with PalletMarket(Rules.of(system.RULES_VERSION), "testnet", people, faster=20) as market:
         market.price = TERMS.limit
         market.verifier(VERIFIER)
         market.solver(FIRST)
@@ -52,10 +52,8 @@ def poll(watcher: Watcher, task: bytes) -> tuple[Snapshot, list[str]]:
     return snapshot, [str(notice) for notice in watcher.advise(task, snapshot)]
 
 
-@pytest.mark.thorough(except_cases=[str(system.RULES_VERSION)])
-@pytest.mark.parametrize("version", range(2, system.RULES_VERSION + 1))
-def test_a_declined_task_says_how_many_declined_and_who_is_left(version: int) -> None:
-    with open_market(version) as market:
+def test_a_declined_task_says_how_many_declined_and_who_is_left() -> None:
+    with open_market() as market:
         market.solver(EXPENSIVE, price=TERMS.limit + 1)
         market.solver(SMALL_BOND, bond=system.parameters(market.state).market.minimum_bond)
         task = submit_without_data(market)
@@ -100,10 +98,9 @@ def test_cancelling_is_advised_only_once_no_solver_is_left(monkeypatch: pytest.M
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("version", [1, 3, system.RULES_VERSION])
 @pytest.mark.parametrize("leaves_at", ["assigned", "training"])
-def test_a_solver_that_missed_a_deadline_is_not_said_to_have_declined(version: int, leaves_at: str) -> None:
-    with open_market(version) as market:
+def test_a_solver_that_missed_a_deadline_is_not_said_to_have_declined(leaves_at: str) -> None:
+    with open_market() as market:
         market.set_conduct(FIRST, offline=True)
         task = market.submit(SUBMITTER, TERMS)
         market.run_to_status(task, "assigned")

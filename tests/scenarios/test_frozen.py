@@ -14,6 +14,7 @@ import pytest
 
 from solvent.bench.market.shard_faults import FAULTS, HONEST, REQUEST, make_workload
 from solvent.client import Client
+from solvent.formats.state_files import PARTIAL_PREFIX
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy import packs
@@ -27,9 +28,11 @@ from solvent.ml.training import hashing
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints import checkpoint_writer as saving
 from solvent.ml.training.checkpoints import partial_checkpoints as lean
+from solvent.ml.training.checkpoints.full_manifests import rebuild_full_manifest
+from solvent.ml.training.checkpoints.loss_log import LOSS_FILE
 from solvent.ml.training.checkpoints.store import Manifest, decode_manifest
 from solvent.ml.training.hashing import compute_state_root
-from solvent.ml.training.proof import read_manifest
+from solvent.ml.training.proof import read_manifest, upload_manifest
 from solvent.ml.training.tensor_files import decode_state, file_limit
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.ml.workers import solver as solving
@@ -216,53 +219,40 @@ def test_a_solver_resumes_from_full_checkpoints(bundle: Bundle, market: Market) 
 
 
 @pytest.mark.extended
-@pytest.mark.thorough
-@pytest.mark.parametrize("at_once", [0, 2**30])
-def test_a_reader_of_full_checkpoints_only_gets_every_state_of_a_continued_task_with_frozen_weights(
-    at_once: int, bundle: Bundle, market: Market
+@pytest.mark.parametrize("has_two_levels", [False, True], ids=["registered today", "registered by 0.7.0"])
+def test_a_restarted_solver_publishes_just_the_manifests_that_the_chain_names(
+    has_two_levels: bool, bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """As a verifier of release 0.1.0 does, which can be drawn for it. Files are whole where none stays with its
-    solver."""
     solver, client = market.solver("//Solver1"), cast(Client, market.chain)
+    solver.uploader.at_once = 0
     market.verifier("//Verifier1").demander.grace = 60.0
-    first = submit(market, bundle)
-    market.run_until(first, "settled")
-    solver.uploader.at_once = at_once
-    offer, _, state = prepare(client, bundle, replace(REQUEST, start=Start(continues=first)))
-    spec = codec.replace(offer.spec, salt=bytes(32))  # as that release submits it
-    name = submit_bundle(client, secret_key_of(SUBMITTER), offer.bundle, spec, (), state)
-    materials = solver.inputs_of(name, market.run_until(name, "proved"))
-    assert (client.read(tasks.NEEDS, name), bool(materials.left_out)) == (None, at_once == 0)
+    publish = solver._publish
 
-    *others, last = read_manifest(client, client.read(proofs.PROOFS, name).manifest).states
-    assert last.blob in market.chain.blobs, "the result is there, whoever asks and whenever"
-    market.chain.missed |= {one.blob for one in others}
-    market.run(lambda: not market.chain.wanted_blobs(market.chain.missed))
-    for one in (*others, last):
-        assert decode_state(client.get_blob(one.blob, one.size), materials.layout, one.root)
+    def publish_two_levels(task_id: bytes, task_inputs: TaskInputs, *rest: Any) -> tuple[Manifest, bytes]:
+        manifest, _ = publish(task_id, task_inputs, *rest)
+        full_manifest = rebuild_full_manifest(manifest, task_inputs.folder, task_inputs.find)
+        return manifest, upload_manifest(client, secret_key_of("//Solver1"), full_manifest)
+
+    if has_two_levels:
+        monkeypatch.setattr(solver, "_publish", publish_two_levels)
+    name = submit(market, bundle)
+    market.run_until(name, "training")
+    inputs = dict(market.chain.blobs)
+    task = market.run_until(name, "proved")
+    named = read_manifest(client, client.read(proofs.PROOFS, name).manifest)
+    assert named.url.startswith(PARTIAL_PREFIX) == has_two_levels
+    published = set(market.chain.blobs)
+    losses = tensor_root((solver.session.folder / name.hex() / LOSS_FILE).read_bytes())  # no proof depends on them
+
+    for root in published - inputs.keys() - {losses}:
+        del market.chain.blobs[root]
+    solver = market.solver("//Solver1")
+    solver.uploader.at_once = 0
+    solver._republish(name, task)
+    assert set(market.chain.blobs) == published
+
     task = market.run_until(name, "settled")
-    del market.chain.blobs[bundle.start_roots[FROZEN]]
-    assert compute_state_root(fetch_final_state(client, name)) == task.final_root, "from the whole file"
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize("is_released", [True, False], ids=["submitted by 0.2.0", "submitted today"])
-def test_a_result_with_uploaded_frozen_weights_is_whole_if_an_early_release_submitted_it(
-    is_released: bool, bundle: Bundle, market: Market
-) -> None:
-    """Release 0.1.0 fetches the last file of the proof's manifest, and no solver uploads it after settlement."""
-    solver, client = market.solver("//Solver1"), cast(Client, market.chain)
-    market.verifier("//Verifier1").demander.grace = 60.0
-    offer, _, state = prepare(client, bundle, REQUEST)
-    spec = codec.replace(offer.spec, salt=bytes(32)) if is_released else offer.spec
-    name = submit_bundle(client, secret_key_of(SUBMITTER), offer.bundle, spec, (), state)
-    layout = solver.inputs_of(name, market.run_until(name, "proved")).layout
-    task = market.run_until(name, "settled")
-
-    last = read_manifest(client, client.read(proofs.PROOFS, name).manifest).states[-1]
-    assert (last.blob in market.chain.blobs) == is_released
-    if is_released:
-        assert FROZEN in decode_state(client.get_blob(last.blob, last.size), layout, task.final_root)
+    assert (task.slashes, compute_state_root(fetch_final_state(client, name))) == ((), task.final_root)
 
 
 @pytest.mark.extended

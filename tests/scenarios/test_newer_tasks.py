@@ -10,7 +10,6 @@ import pytest
 from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import required_version
-from solvent.runtime.releases.versions import newest_sealed
 from solvent.runtime.state import Map, Value
 from solvent.runtime.vm.operator_base import Feature
 from tests.scenarios.market import BOND, EVER, Market
@@ -46,18 +45,6 @@ def test_a_task_for_a_newer_runtime_skips_a_released_worker(market: Market, monk
     assert market.bond(RELEASED, "solver") == market.bond("//Verifier2", "verifier") == 5 * BOND
     for worker in (solver, verifier):
         assert worker.session.log.names().count("rules_declared") == 1
-
-
-def test_on_runtime_version_1_a_worker_declares_no_version(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
-    pretend(market, monkeypatch, system.RUNTIME_VERSION, system.FIRST_RULES)
-    solver = market.solver("//Solver1")
-    solver.turn()
-    assert solver.session.log.names() == ["registered"]
-    monkeypatch.undo()  # the chain has changed to the next ones
-    solver.turn()
-    known = workers.KNOWLEDGE.get(market.chain.chain.state, (account("//Solver1"), "solver"))
-    assert known is not None
-    assert known.rules == newest_sealed()
 
 
 def test_an_outdated_worker_refuses_a_task_and_names_the_version_that_it_needs(

@@ -94,7 +94,7 @@ def test_a_submitter_is_told_who_has_not_opted_in(market: Market, private: bool)
 def test_where_the_chain_does_not_know_its_terms_a_worker_declines(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("solvent.runtime.releases.versions.newest_sealed", lambda: 2)
+    monkeypatch.setattr("solvent.ml.workers.registration._state_terms", lambda *_: None)
     solver = join(market, Offer(10, BOND, max_stake=5))
     name = market.submit(tiny_task())
     market.run(lambda: account(WHO) in market.task(name).excluded)

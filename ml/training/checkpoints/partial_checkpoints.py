@@ -2,7 +2,7 @@
 
 A partial (``lean`` in the code) file is safetensors like any other state file. In place of some tensors it has a
 *listing* with each one's root and blob, which the submitter stored with the task's start. The state root is unaffected,
-and so are proofs, demands and disputes. `solvent.ml.training.checkpoints.full_checkpoints` serves release 0.1.0.
+and so are proofs, demands and disputes.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Data may be unreachable for a moment, and disk space may be freed, so a worker retries for half of its time to accept.
 Then it declines, which costs nothing, and another worker is drawn. It declines at once a job beyond its limits or
 terms. It is drawn for such a job only if it has changed them since, or the chain does not know them. It also
-declines at once what it could not afford (`demand_costs`), defend (`dispute_limits`) or ever upload (`upload_room`).
+declines at once what it could not defend (`dispute_limits`) or ever upload (`upload_room`).
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from contextlib import AbstractContextManager
 from solvent.amounts import format_amount
 from solvent.client import NodeUnreachable
 from solvent.connection.blobs import limit_downloads
-from solvent.ml.workers.admission.demand_costs import Unaffordable, require_affordable
 from solvent.ml.workers.admission.dispute_limits import require_no_backlog
 from solvent.ml.workers.admission.upload_room import CannotUpload
 from solvent.ml.workers.inputs.private_tasks import require_readable
@@ -30,8 +29,6 @@ from solvent.runtime.pallets.tasks import Duty
 Decline = tasks.Decline | proofs.Decline | profiles.Decline
 SPARE_BLOCKS = 64
 """Blocks before a deadline in which a worker can still send a call instead of waiting for a download."""
-DECLINED_SINCE = 2
-"""The first runtime version in which a job can be declined."""
 
 
 class NotAgreed(SolventError):
@@ -73,7 +70,6 @@ def prepare_or_decline(
         _require_terms(session, decline.task)
         # Retried, since the submitter may still tag its keys, and a worker that declines is not drawn again.
         require_readable(session, decline.task)
-        require_affordable(session)
         require_no_backlog(session)
         with downloading_before(session, deadline):
             prepare()
@@ -82,12 +78,9 @@ def prepare_or_decline(
     except (SolventError, OSError, MemoryError) as error:
         half_time = duty.blocks(session.chain.read(system.PARAMETERS)) // 2
         is_too_large = isinstance(error, NoRoom | NoGpuMemory | CannotUpload) and error.is_lasting
-        is_lasting = is_too_large or isinstance(error, NotAgreed | Unaffordable | TooSlow)
+        is_lasting = is_too_large or isinstance(error, NotAgreed | TooSlow)
         should_retry = not is_lasting and session.clock() < deadline - half_time
-        can_decline = session.chain.read(system.RUNTIME_VERSION) >= DECLINED_SINCE
-        if isinstance(error, NoGpuMemory) and not can_decline:
-            return True  # the CPU is better than a fine
-        if should_retry or not can_decline:
+        if should_retry:
             raise
         session.call(pallet, decline)
         session.log.event("declined", task=decline.task.hex(), reason=format_error(error))

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-
 from solvent.ml.dispute.costs import DISPUTES, compute_overhead, compute_overrun
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.resources.limits import TaskRefused, TooSlow
@@ -17,8 +15,6 @@ from solvent.runtime.pallets.tasks.speed import speed_in_operations
 
 CLOCK_SHARE = 0.75
 """The part of its clock that a player may spend computing. The rest is for the inclusion of its moves."""
-OVERHEAD_TIME_SINCE = 6
-"""The first runtime version that adds time for a replay's overhead, whatever the task's speed."""
 BACKLOG_SHARE = 0.125
 """The part of a clock that a worker's pending replays or deliveries may take, if it is to accept another job."""
 
@@ -39,9 +35,7 @@ def _require_time(session: Session, task_inputs: TaskInputs) -> None:
         return
     gas_per_block = max(network.disputes.gas_per_block, read_options(session, task_inputs.task).minimum_speed)
     speed = speed_in_operations(gas_per_block, network.block)
-    overhead_speed = math.inf
-    if session.chain.read(system.RUNTIME_VERSION) >= OVERHEAD_TIME_SINCE:
-        overhead_speed = speed_in_operations(network.disputes.gas_per_block, network.block) / OVERHEAD_MARGIN
+    overhead_speed = speed_in_operations(network.disputes.gas_per_block, network.block) / OVERHEAD_MARGIN
     overrun = max(compute_overrun(workload, speed, overhead_speed) for workload in task_inputs.workloads)
     available = CLOCK_SHARE * network.disputes.clock_blocks * network.block.slot_milliseconds / 1000
     if overrun.seconds > available:

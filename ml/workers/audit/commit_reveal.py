@@ -24,8 +24,6 @@ from solvent.runtime.pallets.proofs.storage import HEARING, PASSED
 from solvent.runtime.pallets.tasks import EXACT, Task, TaskSpec, segment_count
 from solvent.runtime.vm.tolerance import MAX_REPLAYS
 
-CONTEST_SINCE = 4
-"""The first runtime version in which a pass can be disputed. Earlier ones slash the verifier with the solver."""
 MAX_CLAIMS = MAX_REPLAYS + 2
 """The most claims of one report: the exact replay, the perturbed ones, and the comparison."""
 
@@ -141,7 +139,7 @@ def contest_passes(session: Session, result_cache: ResultCache, task_id: bytes, 
     """Dispute each verifier, once, that has passed a segment which this account disputes with the solver. Returns
     whether one was. A challenger that cannot afford another bond leaves it out."""
     board: Board | None = session.chain.read(proofs.AUDITS, task_id)
-    if board is None or not board.disputes or session.chain.read(system.RUNTIME_VERSION) < CONTEST_SINCE:
+    if board is None or not board.disputes:
         return False
     for audit in board.audits:
         if audit.status != PASSED:

@@ -13,17 +13,16 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
-from solvent.ml.dispute import Challenger
 from solvent.ml.workers.inputs.private_tasks import is_opened
 from solvent.ml.workers.service.agenda import do_all
 from solvent.ml.workers.service.session import Session
 from solvent.proven import require_proven
 from solvent.runtime.block import Header, header_hash
 from solvent.runtime.codec import encode, replace
-from solvent.runtime.dispute.bounds import ROOT_PHASES, is_first_reveal
+from solvent.runtime.dispute.bounds import ROOT_PHASES
 from solvent.runtime.dispute.moves import Level, Move, Phase
 from solvent.runtime.dispute.records import Game
-from solvent.runtime.pallets import disputes, system, tasks
+from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.trees import depth_of
 
@@ -39,8 +38,6 @@ PlayerOf = Callable[[Dispute, Game], Player]
 
 MAX_MOVES_AT_ONCE = 32
 """The most dispute moves that are sent together."""
-REPLAY_FROM_REVEAL_SINCE = 6
-"""The first runtime version in which a challenger's replay time begins with its turn, and not with the root."""
 OPENING_PHASES = (Phase.CHUNK, Phase.ELEMENT, Phase.GROUP, Phase.OPERAND, Phase.OPENING)
 
 
@@ -76,7 +73,7 @@ def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf, before:
     the clock that ends first, if that is ``before`` this clock height. A dispute whose move fails is skipped.
     """
     head = session.chain.head()
-    all_turns = list(_turns(session, task_id, header_hash(head)))
+    all_turns = _turns(session, task_id, header_hash(head))
     turns = [turn for turn in all_turns if disputes.is_turn_of(turn.dispute, session.account)]
     turns.sort(key=lambda turn: (turn.takes_replay, turn.dispute.deadline))
     quick_turns = [turn for turn in turns if not turn.takes_replay]
@@ -95,9 +92,6 @@ def play_disputes(session: Session, task_id: bytes, player_of: PlayerOf, before:
     if do_all(partial(add_move, turn) for turn in (*quick_turns, *replay_turns)):
         _play(session, head, moves)
         return True
-    has_other_deadline = before < math.inf
-    if all_turns and not has_other_deadline and session.chain.read(system.RUNTIME_VERSION) < REPLAY_FROM_REVEAL_SINCE:
-        _replay_ahead(session, task_id, all_turns, player_of)
     return False
 
 
@@ -117,15 +111,6 @@ def _identify(dispute: Dispute) -> tuple[object, ...]:
     """Return what a dispute is about, and its parties. Its clocks can change without a move."""
     parties = (dispute.challenger, dispute.defender)
     return dispute.task, dispute.attempt, dispute.kind, dispute.segment, dispute.part, parties
-
-
-def _replay_ahead(session: Session, task_id: bytes, turns: Sequence[Turn], player_of: PlayerOf) -> None:
-    """Replay for the roots that defenders have posted. Else one could hold back its reveal until the time is over."""
-    for turn in turns:
-        if turn.dispute.challenger == session.account and is_first_reveal(turn.game):
-            player = _build_player(session, task_id, turn, player_of)
-            if isinstance(player, Challenger):
-                session.compute.run(task_id, player.prepare, turn.game)
 
 
 def _turns(session: Session, task_id: bytes, head: bytes) -> Iterator[Turn]:

@@ -19,7 +19,7 @@ from solvent.ml.training.replay import StepRunner, replay, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.admission.resuming import readmit
 from solvent.ml.workers.audit.lost_states import StateLost, recompute_end
-from solvent.ml.workers.audit.result_cache import ResultCache
+from solvent.ml.workers.audit.result_cache import ResultCache, roots_note
 from solvent.ml.workers.audit.side_by_side import Replay, SideBySide
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing, fetch_start
 from solvent.ml.workers.inputs.private_tasks import require_real_proof
@@ -110,17 +110,7 @@ class Replayer:
         return all(self.has_replayed(proved, segment) for segment in self.list_checked(proved, audit))
 
     def _read_roots(self, proved: ProvedTask, segment: int) -> bytes | None:
-        packed_roots = self.result_cache.read(proved.id, _note_of(proved.proof, segment))
-        if packed_roots is not None:
-            return packed_roots
-        # Up to release 0.6.0, the name had no start root. The state that was kept with the note shows which it was.
-        packed_roots = self.result_cache.read(proved.id, f"roots-{proved.proof.attempt}-{segment}")
-        if packed_roots is None:
-            return None
-        start = self._state_path(proved, segment)
-        same_step = start.parent.glob(start.name.replace(proved.proof.checkpoints[segment - 1].hex(), "*"))
-        accuses = proved.spec.mode == tasks.EXACT and not packed_roots.endswith(proved.proof.checkpoints[segment])
-        return packed_roots if list(same_step) == [start] and not accuses else None
+        return self.result_cache.read(proved.id, roots_note(proved.proof, segment))
 
     def _state_path(self, proved: ProvedTask, segment: int) -> Path:
         name = checkpoint_name(checkpoint_steps(proved.spec)[segment - 1], proved.proof.checkpoints[segment - 1])
@@ -132,7 +122,7 @@ class Replayer:
         if packed_roots is None:
             replay_segment = self._prepare_replay(proved, segment, is_spare=False)
             replay_segment()
-            packed_roots = self.result_cache.require(proved.id, _note_of(proved.proof, segment))
+            packed_roots = self.result_cache.require(proved.id, roots_note(proved.proof, segment))
         return [packed_roots[offset : offset + 32] for offset in range(0, len(packed_roots), 32)]
 
     def _prepare_replay(self, proved: ProvedTask, segment: int, is_spare: bool) -> Replay:
@@ -249,7 +239,7 @@ class Replayer:
 
     def note_roots(self, task_id: bytes, proof: Proof, segment: int, roots: Sequence[bytes]) -> None:
         """Cache the state roots of an exact replay, at the inner steps and at the end."""
-        self.result_cache.write(task_id, _note_of(proof, segment), b"".join(roots))
+        self.result_cache.write(task_id, roots_note(proof, segment), b"".join(roots))
 
     def forget(self, task_ids: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
@@ -305,9 +295,3 @@ class Replayer:
 
 def _kept_bytes(task_inputs: TaskInputs) -> int:
     return sum(path.stat().st_size for path in task_inputs.folder.glob("*.safetensors"))
-
-
-def _note_of(proof: Proof, segment: int) -> str:
-    """Name a replay's roots. They depend only on the start state, which the task's id fixes for the initialisation."""
-    start = f"-{proof.checkpoints[segment - 1].hex()}" if segment else ""
-    return f"roots-{proof.attempt}-{segment}{start}"

@@ -29,6 +29,12 @@ def proof_note(kind: str, proof: Proof, *details: bytes | int) -> str:
     return f"{kind}-{digest.hex()}"
 
 
+def roots_note(proof: Proof, segment: int) -> str:
+    """Name a replay's roots. They depend only on the start state, which the task's id fixes for the initialisation."""
+    start = f"-{proof.checkpoints[segment - 1].hex()}" if segment else ""
+    return f"roots-{proof.attempt}-{segment}{start}"
+
+
 class ResultCache:
     """Small files, called notes, by task and by name. Mutable: it is a folder."""
 
@@ -37,16 +43,17 @@ class ResultCache:
 
     def read(self, task_id: bytes, name: str) -> bytes | None:
         """Return the note with that name, or None."""
-        path = self._path(task_id, name)
+        path = self.path(task_id, name)
         return path.read_bytes() if path.is_file() else None
 
     def require(self, task_id: bytes, name: str) -> bytes:
         """Return a note that was written. Raises `OSError` if it is gone."""
-        return self._path(task_id, name).read_bytes()
+        return self.path(task_id, name).read_bytes()
 
     def write(self, task_id: bytes, name: str, data: bytes) -> None:
         """Write a note atomically."""
-        write_atomically(self._path(task_id, name), data)
+        write_atomically(self.path(task_id, name), data)
 
-    def _path(self, task_id: bytes, name: str) -> Path:
+    def path(self, task_id: bytes, name: str) -> Path:
+        """Return a note's file."""
         return self.folder / task_id.hex() / f"{name}.note"

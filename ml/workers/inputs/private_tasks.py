@@ -49,8 +49,7 @@ class UntaggedKeys(ArtifactError):
     def __init__(self, task_id: bytes, submitter: bytes) -> None:
         super().__init__(
             f"the keys of private task 0x{task_id.hex()} are not tagged for its submitter {to_ss58(submitter)}, so "
-            "they may be copied from another task; a submitter with release 0.6.0 or older must update, and run "
-            "`solvent task keys` on it"
+            "they may be copied from another task; its submitter must update Solvent, and run `solvent task keys` on it"
         )
 
 
@@ -61,8 +60,9 @@ class ReusedTaskId(ArtifactError):
         super().__init__(f"{folder} belongs to a private task that is no longer on chain, and serves no other")
 
 
-class _StoredKeys(NamedTuple):
-    """The content of a key file. Releases up to 0.6.0 stored keys unchecked, and without a ``submitter``."""
+class StoredKeys(NamedTuple):
+    """The content of a key file. Releases up to 0.6.0 stored keys unchecked, and without a ``submitter``; `find_keys`
+    adds it once a finalized block proves it."""
 
     keys: Keys = ()
     submitter: bytes = b""
@@ -123,7 +123,7 @@ def find_keys(session: Session, task_id: bytes) -> Keys:
         keys = stored.keys
     if not (stored.submitter or _are_submitters(session, keys, readers) or _is_older_job(session, task_id, stored)):
         raise UntaggedKeys(task_id, readers.submitter)
-    if stored != _StoredKeys(keys, readers.submitter):
+    if stored != StoredKeys(keys, readers.submitter):
         require_unserved(session, task_id)
         owned = (readers.submitter, readers.publics)
         require_proven(session.chain, groups.READERS, task_id, lambda final: (final.submitter, final.publics) == owned)
@@ -155,7 +155,7 @@ def require_real_proof(session: Session, task_id: bytes, proof: Proof) -> None:
         session.secrecy.proofs.add(proof)
 
 
-def _is_older_job(session: Session, task_id: bytes, stored: _StoredKeys) -> bool:
+def _is_older_job(session: Session, task_id: bytes, stored: StoredKeys) -> bool:
     """Return whether a release without tags accepted a job, which would cost the stake if it were abandoned.
 
     On a voting network its key file must show that: a node can get any job accepted, by calling its task public.
@@ -168,18 +168,24 @@ def _are_submitters(session: Session, keys: Keys, readers: groups.Readers) -> bo
     return are_tagged_for(keys, readers.submitter) or session.account == readers.submitter
 
 
-def _read_stored(session: Session, task_id: bytes, readers: groups.Readers | None) -> _StoredKeys:
+def read_key_file(folder: Path) -> StoredKeys:
+    """Read the key file in a task's folder. Raises `OSError`."""
+    try:
+        key_lines, _, submitter = (folder / KEY_FILE).read_text(encoding="ascii").partition(SUBMITTER_LABEL)
+        return StoredKeys(tuple(map(bytes.fromhex, key_lines.split())), bytes.fromhex(submitter))
+    except ValueError:  # a damaged file still marks its folder as private
+        return StoredKeys()
+
+
+def _read_stored(session: Session, task_id: bytes, readers: groups.Readers | None) -> StoredKeys:
     """Read a task's key file, if it has one. Raises `ReusedTaskId` unless that was written for these ``readers``."""
     folder = session.folder / task_id.hex()
     try:
-        key_lines, _, submitter = (folder / KEY_FILE).read_text(encoding="ascii").partition(SUBMITTER_LABEL)
-        stored = _StoredKeys(tuple(map(bytes.fromhex, key_lines.split())), bytes.fromhex(submitter))
+        stored = read_key_file(folder)
     except (FileNotFoundError, NotADirectoryError):
         if readers is None and task_id in session.secrecy.opened:
             raise ReusedTaskId(folder) from None
-        return _StoredKeys()
-    except ValueError:  # a damaged file still marks its folder as private
-        stored = _StoredKeys()
+        return StoredKeys()
     if readers is None or stored.submitter not in (b"", readers.submitter):
         raise ReusedTaskId(folder)
     if stored.keys and public_keys(stored.keys[:1]) != readers.publics[:1]:

@@ -9,7 +9,6 @@ what the spec says they hold before the first byte is read; `solvent.ml.workers.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
@@ -60,8 +59,7 @@ from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.schedule import Schedule, find_schedule
 
 MIN_OMITTED_SHARE = 1 / 16
-"""Omitting less of a state saves little, and makes the solver hash each checkpoint again in its full form
-(`solvent.ml.training.checkpoints.full_checkpoints`)."""
+"""Omitting less of a state saves too little to make its readers depend on other blobs."""
 NO_INPUTS = Inputs({}, np.zeros((0, 0), "<f4"))
 """No samples and no step scalars."""
 
@@ -72,10 +70,9 @@ class TaskInputs:
 
     ``folder`` is where its checkpoints go, and ``replays`` is the number of noisy replays in a tolerant audit. It has a
     ``start_state`` if it continues another task or has uploaded weights. A continued task may have no init program;
-    then only its solver is sure to need the start. Its checkpoints can be partial (``may_be_partial``) at least if no
-    worker of release 0.1.0 can be drawn for it. It has a ``schedule`` only with the option ``recompute``: otherwise a
-    dispute's clocks leave no time to compute values again, so they are kept. ``workloads`` are what its
-    disputes can be about.
+    then only its solver is sure to need the start. Its checkpoints omit frozen tensors if they ``may_be_partial``.
+    It has a ``schedule`` only with the option ``recompute``: otherwise a dispute's clocks leave no time to compute
+    values again, so they are kept. ``workloads`` are what its disputes can be about.
     """
 
     task: bytes
@@ -88,7 +85,7 @@ class TaskInputs:
     allocation: Allocation = field(default_factory=Allocation)
     replays: int = 0
     start_state: StartState | None = None
-    may_be_partial: bool = False
+    may_be_partial: bool = True
     schedule: Schedule | None = None
     workloads: Sequence[Workload] = ()
 
@@ -185,14 +182,11 @@ def fetch_file(blobs: FileBlobs, root: bytes, limit: int, cache: Path) -> Path:
     return path
 
 
-def _fetch_decrypted(blobs: SealedBlobs, root: bytes, limit: int, cache: Path, path: Path) -> Path:
+def _fetch_decrypted(blobs: SealedBlobs, root: bytes, limit: int, path: Path) -> Path:
     """Make ``path`` the plain content of an encrypted blob, and return it. A file on disk is used only if the task's
     keys could have decrypted it."""
-    for candidate in (path, cache / root.hex()):  # releases up to 0.6.0 decrypted into the shared cache
-        with suppress(FileNotFoundError):
-            if candidate.stat().st_size <= limit and blobs.is_content_of(candidate, root):
-                return candidate.replace(path)
-    blobs.save_blob(root, path, limit)
+    if not path.exists() or path.stat().st_size > limit or not blobs.is_content_of(path, root):
+        blobs.save_blob(root, path, limit)
     return path
 
 
@@ -204,7 +198,7 @@ def fetch_inputs(blobs: FileBlobs, spec: TaskSpec, cache: Path) -> Inputs:
     layout: Layout = samples_layout(spec.data.fields, spec.data.sample_count)
     if isinstance(blobs, SealedBlobs):
         own_file = cache.with_name(tasks.compute_task_id(spec).hex()) / SAMPLES_FILE
-        data_file = _fetch_decrypted(blobs, spec.data_blob, file_limit(layout), cache, own_file)
+        data_file = _fetch_decrypted(blobs, spec.data_blob, file_limit(layout), own_file)
     else:
         data_file = fetch_file(blobs, spec.data_blob, file_limit(layout), cache)
     fields = map_tensors(data_file, layout)
@@ -265,7 +259,7 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
         distance_program = _read_program(session, audit_programs.distance)
         claims.append((distance_program, 1))
     start_items = session.chain.read(tasks.STARTS, task_id) or ()
-    options = read_options(session, task_id) if needed >= tasks.OPTIONS_SINCE else tasks.NO_OPTIONS
+    options = read_options(session, task_id)
     # The chain computes no schedule for a deep program. Its clocks assume a bound, which `find_schedule` enforces.
     if options.recompute and any(find_schedule(checked) is None for checked, _ in claims):
         raise TooSlow(
@@ -309,7 +303,6 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
         allocation=allocation,
         replays=replays,
         start_state=start,
-        may_be_partial=needed > system.FIRST_RULES,
         schedule=schedule,
         workloads=workloads,
     )

@@ -2,7 +2,7 @@
 
 The note `DOWNLOADS` lists the downloads that the task uses, which it may share with other tasks. The note `ENDED` is
 written once nobody can demand anything of the task (`solvent.ml.workers.service.retention`). A folder without it must
-be taken for that of an open task, on which a bond depends. Releases up to 0.5.0 wrote neither note.
+be taken for that of an open task, on which a bond depends.
 """
 
 from __future__ import annotations

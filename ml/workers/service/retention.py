@@ -87,7 +87,7 @@ def find_ended(read_finalized: Read, account: bytes, task_id: bytes) -> Task | N
     task: Task | None = read_finalized(tasks.TASKS, task_id)
     if task is None or task.status not in OVER:
         return None
-    # Under runtime version 5, a dispute can outlast its task.
+    # A dispute that began under runtime version 5 can outlast its task.
     if read_finalized(disputes.LINES, task_id) or read_finalized(workers.LOCKS, (account, task_id)):
         return None
     return task

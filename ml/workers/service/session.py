@@ -120,8 +120,6 @@ class Session:
     """The node's notifications. Without them, the worker polls for new blocks."""
     cluster: Compute | None = None
     """The machines that compute for it, if its own process does not."""
-    checks_fees: bool = True
-    """Whether it declines jobs whose answers it could not pay for under runtime version 4. Release 0.4.0 does not."""
 
     @cached_property
     def secrecy(self) -> Secrecy:
@@ -331,22 +329,28 @@ def run(
     patience: float | None = None,
     on_stop: Callable[[], None] = lambda: None,
     must_wait: Callable[[Header], bool] = lambda head: False,
+    on_start: Callable[[], None] = lambda: None,
 ) -> None:
     """Give a worker its turns until it is told to stop. Then call ``on_stop``, before waiting for its jobs.
 
     An unreachable node is logged once, and retried with increasing pauses. `NodeUnreachable` is raised only after
     ``patience`` seconds. Every other protocol error concerns one task or call: it is logged once, and the worker
-    continues. It takes no turn while ``must_wait`` is true of the best block.
+    continues. It takes no turn while ``must_wait`` is true of the best block. ``on_start`` comes before all turns,
+    and is retried like one.
     """
     session = worker.session
     log = worker.session.log
     lost_at: float | None = None
     pause = RETRY_SECONDS
     complaint = ""
+    has_started = False
     is_runtime_checked = False
     sweeper = Sweeper(session)
     while not session.stopped():
         try:
+            if not has_started:
+                on_start()
+                has_started = True
             session.wake_timer.begin()
             head = session.chain.head()
             is_waiting = must_wait(head)

@@ -2,7 +2,7 @@
 
 A turn depends on the chain's state, and partly on the clock. So an idle worker sleeps until its node reports a change
 in the market or a request for one of the worker's blobs (`Notifications`), one of its jobs makes progress, or a
-requested time has come (`WakeTimer`). If the node reports no changes, as in release 0.1.0, the worker polls for blocks.
+requested time has come (`WakeTimer`). While the subscription is down, the worker polls for blocks.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from math import inf
 from typing import Any
 
 from solvent.caching import CachingClient
-from solvent.client import Client, ClientError, RateLimited, RpcFailed
+from solvent.client import Client, ClientError
 from solvent.extrinsics.balance_checks import Reader
 from solvent.outcomes import bytes_of_hex
 from solvent.pacing import NOW, due_at
@@ -48,8 +48,6 @@ renewals due. A subscription may watch 100 items at most."""
 RECONNECT_SECONDS = 1.0
 """The pause before subscribing again. It doubles up to `LONGEST_PAUSE` while no node answers."""
 LONGEST_PAUSE = 30.0
-UNKNOWN_SECONDS = 60.0
-"""The pause if the node lacks the subscription. It may be upgraded, or the worker may fail over to another."""
 
 
 def watched_prefixes() -> list[str]:
@@ -136,9 +134,7 @@ class Notifications:
                 with due_at(NOW), self._client.subscribe(method, *params) as subscription:
                     pause = RECONNECT_SECONDS
                     follow(subscription)
-            except ClientError as error:
-                if isinstance(error, RpcFailed) and not isinstance(error, RateLimited):
-                    pause = UNKNOWN_SECONDS
+            except ClientError:
                 time.sleep(pause)
                 pause = min(2 * pause, LONGEST_PAUSE)
 

@@ -13,20 +13,18 @@ then the solver has the only copy that a verifier can get.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping
 from functools import cached_property, partial
 from pathlib import Path
 from typing import NamedTuple
 
-from solvent.client import BadAnswer, BlobFailed, RpcFailed
+from solvent.client import BadAnswer, BlobFailed
 from solvent.connection.blobs import root_of_file
 from solvent.formats.state_files import StoredState
 from solvent.ml.privacy.blobs import SealedBlobs
-from solvent.ml.training.checkpoints.full_checkpoints import put_whole
-from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.proof import checkpoint_steps, find_partial_manifest, read_manifest
-from solvent.ml.training.tensors import ArtifactError, Tensors
+from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.admission.upload_room import read_own_quota
 from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of, find_readers
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
@@ -49,12 +47,10 @@ class NotBrought(SolventError):
 
 
 class LocalFile(NamedTuple):
-    """The file behind a blob of a task. A partial checkpoint ``is_made_whole`` for programs of release 0.1.0. A file
-    that ``is_verbatim`` is the blob itself, even in a private task."""
+    """The file behind a blob of a task. A file that ``is_verbatim`` is the blob itself, even in a private task."""
 
     task: bytes
     path: Path
-    is_made_whole: bool
     is_verbatim: bool = False
     is_input: bool = False
     """Whether the submitter supplied it."""
@@ -63,12 +59,8 @@ class LocalFile(NamedTuple):
 class LazyUploader:
     """Uploads a solver's files when its node is asked for them. Mutable: it remembers the file of each blob."""
 
-    def __init__(
-        self, session: Session, find_frozen: Callable[[bytes, Sequence[Elsewhere]], Tensors], at_once: int = AT_ONCE
-    ) -> None:
-        """Create an uploader. ``find_frozen`` returns the tensors that a task's files leave out."""
+    def __init__(self, session: Session, at_once: int = AT_ONCE) -> None:
         self._session = session
-        self._find_frozen = find_frozen
         self.at_once = at_once
         self._kept: dict[Proof, dict[bytes, LocalFile]] = {}
         """Proof -> blob -> file, once its manifest was read. A solver that recovers may not have each file yet."""
@@ -82,7 +74,7 @@ class LazyUploader:
         """Return whether a task's states stay on this disk until they are requested.
 
         They do not if nobody could demand them, unless the chain has one author: an offline solver would cost its
-        verifiers their fee. Nor do they if the node does not report requests, as in release 0.1.0.
+        verifiers their fee.
         """
         parameters = self._session.chain.read(system.PARAMETERS)
         absent = {tensor.name for tensor in task_inputs.left_out}
@@ -90,13 +82,7 @@ class LazyUploader:
         size *= len(checkpoint_steps(task_inputs.spec))
         is_small = size <= min(self.at_once, AT_ONCE_SHARE * self._quota)
         can_be_requested = parameters.blobs.receipts or parameters.block.instant_finality
-        if is_small or not can_be_requested:
-            return False
-        try:
-            self._session.chain.wanted_blobs(())
-        except RpcFailed:
-            return False
-        return True
+        return bool(can_be_requested) and not is_small
 
     def upload_requested(self, task_ids: Collection[bytes]) -> None:
         """Start uploading the states that the node was asked for, of these tasks with registered proofs."""
@@ -105,7 +91,7 @@ class LazyUploader:
             del self._kept[proof]
         for proof in registered:
             if proof is not None and proof not in self._kept:
-                self._session.jobs.run(proof.task + b"manifest", partial(self._read_manifests, proof))
+                self._session.jobs.run(proof.task + b"manifest", partial(self._read_manifest, proof))
         kept = list(self._kept.values())
         roots = {root for files in kept for root in files}
         if not roots:
@@ -128,29 +114,20 @@ class LazyUploader:
         return self._hand_over({blob: file for blob, file in files.items() if file.is_input and file.path.exists()})
 
     def _find_wanted(self, roots: Collection[bytes]) -> list[bytes]:
-        try:
-            notifications = self._session.notifications
-            return sorted(
-                notifications.find_wanted(roots) if notifications else self._session.chain.wanted_blobs(roots)
-            )
-        except RpcFailed:  # a node of release 0.1.0, which has got everything
-            return []
+        notifications = self._session.notifications
+        return sorted(notifications.find_wanted(roots) if notifications else self._session.chain.wanted_blobs(roots))
 
-    def _read_manifests(self, proof: Proof) -> bool:
-        """Note the files of a proof's states, by the roots in its manifests, and those of the task's inputs."""
+    def _read_manifest(self, proof: Proof) -> bool:
+        """Note the files of a proof's states, by the roots in its manifest, and those of the task's inputs."""
         task_id = proof.task
         try:
             blobs = blobs_of(self._session, task_id)
-            named = read_manifest(blobs, proof.manifest)
-            on_disk = find_partial_manifest(blobs, named)
+            manifest = find_partial_manifest(blobs, read_manifest(blobs, proof.manifest))
         except (BlobFailed, BadAnswer, ArtifactError):  # looked for again in the next turn
             return False
         files = self._find_inputs(task_id)
-        for manifest in (named, on_disk):
-            for state in manifest.states:
-                files[state.blob] = LocalFile(
-                    task_id, self._path(task_id, state), is_made_whole=manifest is not on_disk
-                )
+        for state in manifest.states:
+            files[state.blob] = LocalFile(task_id, self._path(task_id, state))
         self._kept[proof] = files
         return True
 
@@ -164,7 +141,7 @@ class LazyUploader:
         paths = {root: self._session.folder / BLOBS / root.hex() for root in verbatim}
         if readers is not None:
             paths[spec.data_blob] = self._session.folder / task_id.hex() / SAMPLES_FILE
-        return {root: LocalFile(task_id, path, False, verbatim[root], is_input=True) for root, path in paths.items()}
+        return {root: LocalFile(task_id, path, verbatim[root], is_input=True) for root, path in paths.items()}
 
     def _path(self, task_id: bytes, state: StoredState) -> Path:
         return self._session.folder / task_id.hex() / checkpoint_name(state.step, state.root)
@@ -182,12 +159,10 @@ class LazyUploader:
         """Upload a blob to the node, and return its file's size in bytes."""
         blobs = self._session.chain if file.is_verbatim else blobs_of(self._session, file.task)
         secret_key = self._session.secret_key
-        if file.is_made_whole:
-            return put_whole(blobs, secret_key, file.path, partial(self._find_frozen, file.task), root)
         if isinstance(blobs, SealedBlobs):
             blobs.bring(file.path, secret_key, root)
         elif file.is_input and root_of_file(file.path) != root:
-            # A task can name any root, and releases up to 0.6.0 kept private samples under that of their encryption.
+            # A task can name any root as an input that it never uses, so nothing else has checked this file.
             raise ArtifactError(f"it is not blob {root.hex()}")
         else:
             blobs.put_blob(file.path, secret_key, root)

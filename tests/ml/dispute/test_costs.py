@@ -25,6 +25,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.dispute.game import turn
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.pallets.disputes import Dispute
+from solvent.runtime.pallets.disputes.clocks import OVERHEAD_MARGIN
 from solvent.runtime.pallets.tasks import compute_footprint
 from solvent.runtime.vm.program import Node
 from solvent.runtime.vm.recipes import element_recipe
@@ -207,12 +208,11 @@ def test_a_long_sum_counts_in_every_operator(operator: str) -> None:
         (Shape(steps=10**7), LIVE_SPEED, "more checkpoints"),
         (Shape(steps=1000, samples=1, batch=1000), LIVE_SPEED, "more checkpoints"),
         (Shape((dot(1, 1 << 24),), steps=1000), LIVE_SPEED, "more checkpoints"),
-        (Shape((NEGATION,) * 1000, width=1 << 30, recompute=True), 1e12, "smaller batch"),
     ],
-    ids=["longest sum", "sum at a high speed", "tiny steps", "tiny epochs", "tiny matrices", "hashing"],
+    ids=["longest sum", "sum at a high speed", "tiny steps", "tiny epochs", "tiny matrices"],
 )
 def test_work_that_the_chain_does_not_count_exceeds_the_clock(shape: Shape, speed: float, cause: str) -> None:
-    overrun = compute_overrun(shape.describe(), speed)
+    overrun = compute_overrun(shape.describe(), speed, LIVE_SPEED / OVERHEAD_MARGIN)
     assert overrun.seconds > LIVE_SECONDS
     assert cause in overrun.cause
 
@@ -230,4 +230,4 @@ def test_work_that_the_chain_does_not_count_exceeds_the_clock(shape: Shape, spee
     ids=["many steps", "many samples", "vocabulary", "gradient of a convolution", "125 GiB of values"],
 )
 def test_ordinary_sizes_fit_the_clock(shape: Shape, speed: float) -> None:
-    assert compute_overrun(shape.describe(), speed).seconds < LIVE_SECONDS
+    assert compute_overrun(shape.describe(), speed, LIVE_SPEED / OVERHEAD_MARGIN).seconds < LIVE_SECONDS

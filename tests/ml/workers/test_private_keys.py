@@ -20,14 +20,17 @@ from solvent.downloads.url_policy import Reach
 from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.ml.privacy import encryption
 from solvent.ml.privacy.keys import public_keys, seal_keys, tag_key
+from solvent.ml.workers import migrations
 from solvent.ml.workers.inputs import private_tasks
 from solvent.ml.workers.inputs.hosted_data import HostedBlobs
 from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, SUBMITTER_LABEL, ReusedTaskId, UntaggedKeys
 from solvent.ml.workers.inputs.task_inputs import fetch_task_inputs
+from solvent.ml.workers.migrations import migrate_folder
 from solvent.ml.workers.resources.limits import BLOBS
 from solvent.ml.workers.resources.task_folders import KEY_FILE
 from solvent.ml.workers.solving.lazy_upload import LocalFile, NotBrought
 from solvent.runtime import codec
+from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import disputes, groups, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
 from tests.support.copied_tasks import copy_task
@@ -180,7 +183,7 @@ def test_neither_a_request_for_a_blob_nor_a_file_url_gets_a_decrypted_file(marke
     solver = market.workers[SOLVER]
     old_file = solver.session.folder / BLOBS / root.hex()
     old_file.write_bytes(SAMPLES)
-    unused_scalars = LocalFile(bytes(32), old_file, is_made_whole=False, is_verbatim=True, is_input=True)
+    unused_scalars = LocalFile(bytes(32), old_file, is_verbatim=True, is_input=True)
     with patch.object(solver.session.chain, "put_blob") as upload, pytest.raises(NotBrought):
         solver.uploader._hand_over({root: unused_scalars})
     upload.assert_not_called()
@@ -235,11 +238,21 @@ def test_a_drawn_worker_waits_for_the_rotation_that_rescues_a_task(market: Palle
 
 def test_samples_that_an_older_release_decrypted_move_into_their_tasks_folder(market: PalletMarket) -> None:
     task = market.submit(OWNER, TERMS)
-    spec = market.run_to_status(task, "training").spec
+    with older_workers(market):
+        spec = market.run_to_status(task, "training").spec
     session = market.workers[SOLVER].session
     own_file = folder_of(market, SOLVER, task) / SAMPLES_FILE
     old_file = own_file.rename(session.folder / BLOBS / spec.data_blob.hex())
     del market.hosts.blobs[spec.data_blob]
+    of_ended_task = old_file.with_name(bytes(32).hex())
+    of_ended_task.write_bytes(SAMPLES)
+    public = old_file.with_name(tensor_root(b"public").hex())
+    public.write_bytes(b"public")
+
+    migrate_folder(session)
+    assert (old_file.exists(), of_ended_task.exists(), public.exists()) == (False, False, True)
     fetch_task_inputs(session, task, spec, trains=True, is_taken=True)
     assert own_file.read_bytes() == SAMPLES
-    assert not old_file.exists()
+    with patch.object(migrations, "root_of_file") as hash_file:
+        migrate_folder(session)
+    hash_file.assert_not_called()

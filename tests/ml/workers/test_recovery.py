@@ -19,6 +19,7 @@ from solvent.ml.training.replay import StepRunner
 from solvent.ml.workers.audit.lost_states import ProofStore, StateLost
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
 from solvent.ml.workers.auditor import Auditor
+from solvent.ml.workers.migrations import migrate_folder
 from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.resources.limits import Limits
@@ -299,12 +300,30 @@ def test_a_cached_replay_serves_only_its_own_start_state(market: Market, is_from
     if is_from_0_6_0:
         (note,) = (auditor.session.folder / task_id.hex()).glob("roots-1-2-*")
         note.rename(note.with_name("roots-1-2.note"))
+        migrate_folder(auditor.session)
     assert auditor.has_replayed(proved, 2)
 
     first, _, *later = proof.checkpoints
     other = ProvedTask(task_id, proved.task, replace(proof, checkpoints=(first, first, *later)))
     auditor.keep_state(other, 2, auditor.state_before(proved, 1))
     assert not auditor.holds(other, 2)
+    assert auditor.holds(proved, 2)
+
+
+@pytest.mark.parametrize("doubt", ["another start state", "it accuses"])
+def test_a_doubtful_replay_of_release_0_6_0_is_done_again(market: Market, doubt: str) -> None:
+    task_id = market.await_window(market.begin(EXACT))
+    proved = ProvedTask(task_id, market.task(task_id), proofs.PROOFS.get(market.state, task_id))
+    auditor = Auditor(market.workers[VERIFIER].session)
+    (note,) = (auditor.session.folder / task_id.hex()).glob("roots-1-2-*")
+    note = note.rename(note.with_name("roots-1-2.note"))
+    if doubt == "it accuses":
+        note.write_bytes(note.read_bytes()[:-32] + bytes(32))
+    else:
+        start = auditor._state_path(proved, 2)
+        start.with_name(start.name.replace(proved.proof.checkpoints[1].hex(), bytes(32).hex())).touch()
+    migrate_folder(auditor.session)
+    assert not auditor.has_replayed(proved, 2)
     assert auditor.holds(proved, 2)
 
 

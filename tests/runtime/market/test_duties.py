@@ -17,9 +17,8 @@ from solvent.chain.pool import Pool, TooLowPriority
 from solvent.client import Client
 from solvent.errors import ExtrinsicExpired, SubmissionRefused, WaitTimedOut
 from solvent.ml.adversaries.verifiers import erring_runner
-from solvent.ml.dispute import Challenger
 from solvent.ml.submitter.accounting.budget import price_demand
-from solvent.ml.workers.admission.demand_costs import compute_prepaid_fees, compute_worst_cost
+from solvent.ml.workers.admission.demand_costs import compute_prepaid_fees
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.block import IMMORTAL, Call, Extrinsic, decode_extrinsic
@@ -196,27 +195,6 @@ def test_a_solver_whose_note_of_a_contest_is_lost_does_not_contest_again(monkeyp
         market.set_conduct(SOLVER, filter=lambda _, call: contests.append(isinstance(call, reports.Contest)) or call)
         market.run(lambda: bool(market.slashes(task)))
         assert (sum(contests), set(market.slashes(task))) == (1, {account(VERIFIER)})
-
-
-@pytest.mark.parametrize(("version", "replays"), [(5, 1), (system.RULES_VERSION, 0)])
-def test_a_challenger_replays_before_the_reveal_where_its_time_runs_from_the_root(
-    version: int, replays: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def hold_back(_: str, call: Record) -> Record | None:
-        return None if isinstance(call, disputes.Play) and call.number == 1 else call
-
-    prepared = set()
-    prepare = Challenger.prepare
-    monkeypatch.setattr(Challenger, "prepare", lambda player, game: prepared.add(player) or prepare(player, game))
-    with Market(version) as market:
-        market.start()
-        market.set_conduct(SOLVER, false_segments=[1], filter=hold_back)
-        market.submit(SUBMITTER, PLAN)
-        market.run(lambda: market.list_outcomes() == ["open"] and market.dispute().moves == 1)
-        market.play(lambda: False, 5)
-        assert len(prepared) == replays
-        market.set_conduct(SOLVER, filter=None)
-        market.run(lambda: market.list_outcomes() == [disputes.CHALLENGER_WON])
 
 
 def test_a_solver_checks_the_accusation_with_the_earliest_deadline_first() -> None:
@@ -589,74 +567,6 @@ def test_a_tab_does_not_raise_what_a_stolen_key_costs_after_it_is_revoked() -> N
 
 
 # --- runtime version 4, where a solver pays for its answers
-
-
-def short_of_fees(market: Market, has_proxy: bool, plan: TaskTerms, means: int) -> bytes:
-    """Submit a task whose solver has ``means`` for fees: as its free balance, or what the stake leaves of its cap."""
-    if has_proxy:
-        market.use_proxy(SOLVER, cap=BOND)
-    market.start()
-    market.set_conduct(SOLVER, offline=True)
-    task = market.submit(SUBMITTER, plan)
-    market.run_until(task, "assigned")
-    if has_proxy:
-        key = caps.find(market.state, account(SOLVER), caps.WORK)
-        assert key is not None
-        used = key.cap - caps.headroom(market.state, account(SOLVER), key)
-        market.as_owner(SOLVER, proxy.AddProxy(key.key, caps.WORKER, used + means))
-    else:
-        market.empty(SOLVER)
-        market.as_owner(BANK, balances.Transfer(account(SOLVER), means))
-    market.set_conduct(SOLVER, offline=False)
-    market.run(lambda: market.task(task).status != "assigned")
-    return task
-
-
-@pytest.mark.parametrize(("has_proxy", "advice"), [(False, "send tokens to"), (True, "raise the cap")])
-def test_on_version_4_a_solver_declines_a_task_whose_answers_it_could_not_pay(has_proxy: bool, advice: str) -> None:
-    with Market(4) as market:
-        task = short_of_fees(market, has_proxy, PLAN._replace(segments=48, tensors=800), means=2 * TOKEN)
-        assert market.sent(tasks.Decline)
-        assert advice in market.log()
-        assert not market.slashes(task)
-
-
-@pytest.mark.parametrize("has_proxy", [False, True])
-def test_on_version_4_it_takes_an_ordinary_task_with_as_many_tensors(has_proxy: bool) -> None:
-    with Market(4) as market:
-        plan = PLAN._replace(segments=10, tensors=800, audits=3, full_audit=False)
-        short_of_fees(market, has_proxy, plan, means=2 * TOKEN)
-        assert market.sent(tasks.Accept)
-
-
-def test_on_version_4_the_least_that_a_solver_accepts_pays_for_all_answers() -> None:
-    with Market(4) as market:
-        task = short_of_fees(market, False, WIDE, means=TOKEN)
-        needed = compute_worst_cost(market.workers[SOLVER].session, task)
-    with Market(4) as market:
-        task = short_of_fees(market, False, WIDE, means=needed * 101 // 100)  # the multiplier has moved since
-        market.to_window(task)
-        market.demand_all(task)
-        market.run_until(task, "settled")
-        assert len(market.sent(disputes.PlaceState)) == SEGMENTS
-
-
-@pytest.mark.thorough
-def test_on_version_4_a_solver_counts_the_demands_of_verifiers_that_leave_and_are_replaced() -> None:
-    def give_no_verdict(_: str, call: Record) -> Record | None:
-        return None if isinstance(call, proofs.SubmitVerdict) else call
-
-    with Market(4) as market:
-        for name in STRANGERS:
-            market.verifier(name, bond=BOND)
-            market.set_conduct(name, filter=give_no_verdict)
-        market.solver(SOLVER, bond=BOND)
-        market.set_conduct(SOLVER, shares=False)  # so that the verifiers demand all that they draw
-        task = market.submit(SUBMITTER, PLAN._replace(segments=24, audits=3, full_audit=False))
-        market.run_until(task, "training", "proved")
-        counted = compute_worst_cost(market.workers[SOLVER].session, task)
-        market.run(lambda: len(market.sent(disputes.PlaceState)) == 9)
-        assert sum(answer.fee for answer in market.sent(disputes.PlaceState)) < counted
 
 
 @pytest.mark.slow

@@ -11,12 +11,13 @@ import numpy as np
 import pytest
 
 from solvent.connection.blobs import root_of_file
+from solvent.formats.state_files import StoredState
 from solvent.machine.atomic_files import write_pieces
 from solvent.ml.training.checkpoints import checkpoint_writer as saving
 from solvent.ml.training.checkpoints.checkpoint_writer import CheckpointWriter
-from solvent.ml.training.checkpoints.full_checkpoints import WholeFile
+from solvent.ml.training.checkpoints.full_manifests import rebuild_full_manifest
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere, PartialCheckpointStore
-from solvent.ml.training.checkpoints.store import CheckpointStore
+from solvent.ml.training.checkpoints.store import CheckpointStore, Manifest, encode_manifest
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
 from solvent.ml.training.tensor_files import decode_state, parse_tensors
 from solvent.ml.training.tensors import Tensors, layout_of
@@ -133,8 +134,18 @@ def test_a_file_that_cannot_be_written_leaves_nothing_on_the_disk(tmp_path: Path
     assert (tmp_path / "file").read_bytes() == b"before"
 
 
-@pytest.mark.parametrize("names", [list(SHAPES), ["bytes", "count"]], ids=["of every kind", "less than a chunk"])
-def test_a_partial_checkpoint_has_the_root_of_its_state_and_can_be_completed(names: list[str], tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("names", "registered"),
+    [
+        (list(SHAPES), "47fab5c3e12d6494f221a78095e09087165415f008dd1c43ae1770b6477adc24"),
+        (["bytes", "count"], "2078a3022e16c3bc9074162267e3dd52fa7f85d42b2fb52a451bcd7c925c9f95"),
+    ],
+    ids=["of every kind", "less than a chunk"],
+)
+def test_a_partial_checkpoint_has_the_root_of_its_state_and_its_full_manifest_is_rebuilt(
+    names: list[str], registered: str, tmp_path: Path
+) -> None:
+    """``registered`` is the root of the full manifest that release 0.7.0 built for the same file."""
     state = {name: array for name, array in next(states(1)).items() if name in names}
     frozen = {name: state[name] for name in (*FROZEN, "bytes") if name in state}
     layout, roots = layout_of(state), hash_tensors(frozen)
@@ -149,10 +160,8 @@ def test_a_partial_checkpoint_has_the_root_of_its_state_and_can_be_completed(nam
         saver.save(0, lambda *_: None)
     assert frozen.keys().isdisjoint(parse_tensors(store.read(0, root)))
     assert store.load(0, root).keys() == state.keys()
-    whole, path = WholeFile(store.path(0, root), find), tmp_path / "whole"
-    whole.write(path)
-    assert (whole.compute_root(), whole.size) == (root_of_file(path), path.stat().st_size)
-    assert decode_state(path.read_bytes(), layout, root).keys() == state.keys()
+    manifest = Manifest(bytes(32), (StoredState(0, root, bytes(32), 0),), "")
+    assert commitments.tensor_root(encode_manifest(rebuild_full_manifest(manifest, tmp_path, find))).hex() == registered
 
 
 def test_embeddings_that_end_within_a_chunk_are_hashed_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -25,25 +25,14 @@ LONG_SUM = replace(TRAINING, nodes=(*TRAINING.nodes, dot(1 << 20)))
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize(
-    ("name", "version"),
-    [
-        (SOLVER, 4),
-        (SOLVER, 5),
-        (SOLVER, system.RULES_VERSION),
-        (VERIFIER, system.RULES_VERSION),
-        (WHISTLEBLOWER, system.RULES_VERSION),
-    ],
-)
-def test_a_task_with_too_long_a_sum_is_left_without_a_fine(
-    name: str, version: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize("name", [SOLVER, VERIFIER, WHISTLEBLOWER])
+def test_a_task_with_too_long_a_sum_is_left_without_a_fine(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     # Those whose turn comes earlier are careless.
     for module in {SOLVER: (), VERIFIER: (solver,), WHISTLEBLOWER: (solver, verifier)}[name]:
         monkeypatch.setattr(module, "require_playable", lambda *_: None)
     balances = dict.fromkeys((SOLVER, VERIFIER, WHISTLEBLOWER, SUBMITTER, *HOLDERS), 10**6 * TOKEN)
     plan = TaskTerms(segments=1, interval=2, audits=1, price_limit=10_000_000, program=LONG_SUM)
-    with PalletMarket(Rules.of(version), "mainnet", balances, faster=20) as market:
+    with PalletMarket(Rules.of(system.RULES_VERSION), "mainnet", balances, faster=20) as market:
         market.price = plan.limit
         market.solver(SOLVER)
         market.verifier(VERIFIER)

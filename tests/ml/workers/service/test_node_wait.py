@@ -30,7 +30,8 @@ def test_only_a_worker_without_open_tasks_waits_until_its_node_has_synced(
         (folder / ENDED).touch()
     monkeypatch.setattr("solvent.ml.workers.service.session.RETRY_SECONDS", 0.0)
     client = Mock(url="node")
-    client.read.return_value = system.parameters(build_genesis(local_genesis()))
+    parameters = system.parameters(build_genesis(local_genesis()))
+    client.read.side_effect = lambda item: parameters if item is system.PARAMETERS else system.RULES_VERSION
     client.call.side_effect = [{"isSyncing": True}, {"isSyncing": True}, {"isSyncing": False}]
     log = EventLog("solver", as_json=True, stream=io.StringIO())
     worker = Mock()
@@ -38,7 +39,7 @@ def test_only_a_worker_without_open_tasks_waits_until_its_node_has_synced(
         DirectChain(), secret_key_of("//Solver1"), tmp_path, log, InlineJobs(), stopped=lambda: worker.turn.called
     )
 
-    run(worker, must_wait=NodeWait(worker.session, client).must_wait)
+    run(worker, must_wait=NodeWait(worker.session, client, "solver").must_wait)
 
     assert client.call.call_count == (3 if waits else 0)
     assert log.names().count("waiting_for_node") == waits
