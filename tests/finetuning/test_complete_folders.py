@@ -262,6 +262,9 @@ def test_a_training_that_was_paid_without_a_fixed_tokenizer_is_not_paid_again(
     assert earlier
     train(notebook, build_classifier(**options), certify="model")
     assert len(notebook.tasks) == 2
+    if end == "while sending":  # that task has never arrived, so the one that is paid has the tokenizer
+        assert verify_folder("model", notebook.site.genesis).weights.model_format.companions
+        return
     assert earlier <= notebook.tasks.keys()
     assert not verify_folder("model", notebook.site.genesis).weights.model_format.companions
     assert "The task fixed no tokenizer" in capsys.readouterr().out

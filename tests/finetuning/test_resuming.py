@@ -22,6 +22,7 @@ from transformers import Trainer, TrainerCallback
 import solvent
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
+from solvent.ml.submitter import compiler_version
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.accounting.task_names import read_note, write_note
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
@@ -107,7 +108,7 @@ def test_the_checkpoint_of_an_interrupted_call_continues_its_run_unless_the_scri
     assert (len(notebook.tasks), len(list_runs())) == (3, 1)
 
 
-def test_a_checkpoint_with_the_digests_that_0_4_0_stored_continues_its_run(
+def test_a_checkpoint_with_the_digests_that_0_4_0_stored_continues_its_run_once_confirmed(
     notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     remember_result = call.remember_result
@@ -119,11 +120,15 @@ def test_a_checkpoint_with_the_digests_that_0_4_0_stored_continues_its_run(
     trainer = make(tmp_path, Reporter(interrupts=3), **THREE_AN_EPOCH)
     with monkeypatch.context() as release:
         release.setattr(call, "digest_optimizer_roots", lambda state, _: digest_optimizer_state(state))
+        release.setattr(compiler_version, "CURRENT", 1)
         release.setattr(call, "remember_result", remember_as_released)
         with pytest.raises(KeyboardInterrupt):
             solvent.train(trainer, **notebook.terms)
 
-    solvent.train(trainer, resume_from_checkpoint=tmp_path / "checkpoint-2", **notebook.terms)
+    first_task = f"0x{next(iter(notebook.tasks)).hex()}"
+    with pytest.raises(InvalidRequest, match=f"name='{first_task}' continues"):
+        solvent.train(trainer, resume_from_checkpoint=tmp_path / "checkpoint-2", **notebook.terms)
+    solvent.train(trainer, resume_from_checkpoint=tmp_path / "checkpoint-2", name=first_task, **notebook.terms)
     assert (len(notebook.tasks), len(list_runs())) == (3, 1)
 
 

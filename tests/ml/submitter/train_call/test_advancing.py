@@ -131,7 +131,7 @@ def test_a_loop_of_epochs_trains_as_in_pytorch_and_its_rerun_pays_nothing(notebo
     assert [(one.base, one.init_program) for one in (middle, last)] == [(first, b""), (second, b"")]
 
 
-def test_a_state_with_the_digests_that_0_4_0_stored_is_continued(notebook: Notebook) -> None:
+def test_a_state_with_the_digests_that_0_4_0_stored_is_uploaded_and_trains_further(notebook: Notebook) -> None:
     model = build()
     optimizer = optim.Adam(model.parameters(), lr=0.05)
     solvent.train(model, LOSS, optimizer, (X, Y), steps=2, advance=True, **notebook.terms)
@@ -142,7 +142,8 @@ def test_a_state_with_the_digests_that_0_4_0_stored_is_continued(notebook: Noteb
     solvent.train(model, LOSS, optimizer, (X, Y), steps=2, advance=True, **notebook.terms)
 
     _, second = notebook.tasks.values()
-    assert (second.base, second.init_program) == (first, b"")
+    assert not second.base
+    assert {int(state["step"]) for state in optimizer.state.values()} == {4}
 
 
 @pytest.mark.parametrize("dtype", [torch.float32, torch.bfloat16])

@@ -87,7 +87,7 @@ def test_the_start_of_a_fingerprint_of_0_4_0_is_recognised(notebook: Notebook, m
     train(notebook, build())
     (task_id,) = notebook.tasks
     as_released = fingerprint._digest([user_objects.digest_weights(build()), "[]"])
-    stored = replace(read_fingerprint(task_id), weights=as_released)
+    stored = replace(read_fingerprint(task_id), weights=as_released, may_hash_bytes=True)
     write_fingerprint(tasks_folder() / task_id.hex(), stored)
     monkeypatch.setattr(identity, "starts_alike", lambda *_: False)  # as when the uploaded weights are pruned
 
