@@ -100,7 +100,7 @@ def test_the_checkpoint_of_an_interrupted_call_continues_its_run_unless_the_scri
 
     checkpoint = tmp_path / "ours" / "checkpoint-2"
     changed = make(tmp_path / "changed", max_grad_norm=0.1, **options)
-    with pytest.raises(BudgetExceeded, match="in 2 parts"):
+    with pytest.raises(BudgetExceeded, match="train for fewer updates"):  # only a new run is priced
         solvent.train(changed, resume_from_checkpoint=checkpoint, **notebook.terms | {"budget": 1e-9})
 
     solvent.train(trainer, resume_from_checkpoint=checkpoint, name="net", **notebook.terms)
