@@ -147,7 +147,7 @@ def test_the_limit_covers_all_parts_and_an_interrupted_call_pays_once(
     plain.train()
     with pytest.raises(InvalidRequest, match="`batch_size` is for a plain model"):
         solvent.train(trainer, batch_size=2, **notebook.terms)
-    with pytest.raises(BudgetExceeded, match=r"^6 updates .* in 3 parts may cost"):
+    with pytest.raises(BudgetExceeded, match=r"^it may cost .* more than `budget` 0.001 SOLV"):
         solvent.train(trainer, **notebook.terms | {"budget": 0.001})
     assert "agree" not in capsys.readouterr().out
     with pytest.raises(KeyboardInterrupt):
