@@ -110,7 +110,7 @@ def _check_proxy(client: Client, secret_key: bytes) -> Iterator[Check]:
 def _check_chain(client: Client) -> Iterator[Check]:
     """Check the node, its runtime version, and this machine's clock against the chain's."""
     slot = client.read(system.PARAMETERS).block.slot_milliseconds / 1000
-    offset = client.call("explorer_statistics").get("clockOffset", 0)
+    offset = client.call("explorer_statistics")["clockOffset"]
     if abs(offset) > slot:  # its latest block then says nothing about the time
         summary = f"the node's clock is {abs(offset):.0f} seconds {'ahead of' if offset > 0 else 'behind'} its peers'"
         yield Check("clock", summary, "synchronize it with NTP, or use another node with --url")

@@ -14,11 +14,12 @@ import trio
 from torch import nn
 
 import solvent
-from solvent.formats.state_files import Manifest
+from solvent.formats.state_files import PARTIAL_PREFIX, Manifest
 from solvent.ml.submitter.evaluate_call.results import Evaluation
 from solvent.node.blobs.store import BlobStore
 from solvent.rpc.views import scores
-from solvent.runtime.codec import decode
+from solvent.runtime.codec import decode, encode
+from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import groups, proofs, tasks
 from tests.node.blobs.stores import put
 from tests.rpc.view import View, ask
@@ -87,6 +88,19 @@ def test_the_node_has_the_score_of_the_sdk_once_the_results_are_there(
     score = compute(view, evaluated.task)
     assert score == {"status": "scored", "scorer": "classification", "metrics": evaluated.evaluation.metrics}
     assert next(iter(score["metrics"])) == "accuracy"
+
+
+def test_the_results_are_found_through_a_two_level_manifest(
+    evaluated: Evaluated, view: View, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    inner = evaluated.chain.read(proofs.PROOFS, evaluated.evaluation.task).manifest
+    outer = encode(Manifest(evaluated.evaluation.task, (), PARTIAL_PREFIX + inner.hex()))
+    put(view.blobs, outer)
+    score = view.scores._score_manifest
+    monkeypatch.setattr(
+        view.scores, "_score_manifest", lambda state: score(state._replace(manifest=tensor_root(outer)))
+    )
+    assert compute(view, evaluated.task)["metrics"] == evaluated.evaluation.metrics
 
 
 def test_an_evaluation_does_not_continue_its_model(evaluated: Evaluated, view: View) -> None:
