@@ -28,8 +28,8 @@ def read_meant_breaks() -> list[str]:
 
 def test_the_last_releases_surface_is_still_there() -> None:
     released, meant = load_surface(LAST_RELEASE), read_meant_breaks()
-    breaks = dict(find_breaks(released, read_surface(released["python"])))
-    unmeant = [f"{name}: {met}" for name, met in breaks.items() if not any(fnmatchcase(name, one) for one in meant)]
+    breaks = [f"{name}: {met}" for name, met in find_breaks(released, read_surface(released["python"]))]
+    unmeant = [line for line in breaks if not any(fnmatchcase(line, pattern) for pattern in meant)]
     assert not unmeant, f"programs for {LAST_RELEASE} break (CONTRIBUTING.md, Compatibility):\n" + "\n".join(unmeant)
 
 
