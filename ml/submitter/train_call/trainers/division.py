@@ -129,7 +129,7 @@ def _get_stops(run: Run) -> tuple[int, ...]:
 
 
 def _measure_step_gas(run: Run) -> int:
-    """The division decides which random numbers a part draws, so reports, which earlier releases lack, do not count."""
+    """The division decides which random numbers a part draws, so the reports for a trainer's logs do not count."""
     return gas_units(check_bytes(run.builder.bundle.without_reports.record.train).gas)
 
 
