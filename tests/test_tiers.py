@@ -20,7 +20,6 @@ TESTED_THROUGH = {
     "ml.capture.frontends.trainers.libraries": "ml.capture.frontends.trainers",
     "ml.capture.lowering": "ml.capture.trace.standard_step",
     "ml.certificates": "cli.verify",
-    "ml.submitter.launch": "ml.submitter.compat",
     "ml.submitter.train_call.trainers": "ml.submitter.train_call",
     "ml.training.saved_models": "ml.submitter.outputs",
     "solvent.certificates": "cli.verify",

@@ -17,7 +17,10 @@ from solvent.ml.submitter.matching.min_speed import MAXIMUM_GFLOPS
 from solvent.ml.workers.telemetry.status_file import STATUS_FILE
 from solvent.node.config import development_genesis
 from solvent.runtime.genesis import build_genesis
-from solvent.runtime.pallets import workers
+from solvent.runtime.pallets import system, workers
+from solvent.runtime.pallets.tasks.speed import speed_in_gas
+from solvent.runtime.pallets.workers.consent import Terms
+from solvent.runtime.pallets.workers.storage import Knowledge
 from solvent.runtime.parameters import TOKEN
 
 TASK = "ab" * 32
@@ -47,6 +50,9 @@ class Machine:
         account = self.worker.account
         record = workers.Worker(account, "solver", 1, 4, bond * TOKEN, 0, 0, (), 0, 0, slashed * TOKEN)
         workers.WORKERS.put(self.state, (account, "solver"), record)
+        workers.KNOWLEDGE.put(self.state, (account, "solver"), Knowledge(system.RULES_VERSION, 0))
+        speed = speed_in_gas(PROMISED_GFLOPS * 10**9, system.parameters(self.state).block)
+        workers.TERMS.put(self.state, (account, "solver"), Terms(0, False, 0, speed=speed))
 
     def report(self) -> dict[str, Any]:
         return dict(self.worker.describe(self.state))

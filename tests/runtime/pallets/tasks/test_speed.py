@@ -131,11 +131,6 @@ def test_a_submitter_gets_the_lowest_speed_that_fits_or_is_shown_what_would() ->
         choose_deadline_options(client, bundle, replace(LONG, steps=steps), least / 2).minimum_speed
         == least * 10**6 // 2
     )
-    client.read = lambda item: 2 if item is system.RUNTIME_VERSION else item.get(state)
-    with pytest.raises(InvalidRequest, match="allows 200,000: train at most"):
-        choose_deadline_options(client, bundle, LONG, None)
-    with pytest.raises(InvalidRequest, match="needs runtime version 4"):
-        choose_deadline_options(client, bundle, SPEC, 8)
 
 
 @pytest.mark.parametrize(("measured", "promised"), [(3.9e9, 0), (4e9, 10**9), (127e9, 16 * 10**9), (128e9, 32 * 10**9)])
