@@ -8,6 +8,7 @@ out on purpose, for a wheel that any platform can install. So does Windows: they
 from __future__ import annotations
 
 import os
+import shutil
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -95,6 +96,12 @@ class LinkEditable(Command):
 
 class Build(build):
     sub_commands = [*build.sub_commands, ("link_editable", None)]
+
+    def run(self) -> None:
+        """Build into an empty folder. Setuptools packs all that is in it, also files that ``git pull`` has deleted."""
+        if Path(self.build_lib).parent == Path(self.build_base):  # not a folder that the user has named
+            shutil.rmtree(self.build_lib, ignore_errors=True)
+        super().run()
 
 
 COMMANDS = {"build": Build, "build_ext": BuildKernels, "link_editable": LinkEditable}

@@ -77,7 +77,10 @@ def wheel(clone: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("wheel")
     archive = build(clone, "build_sdist", folder)
     extract_tar(archive, folder)
-    return build(folder / archive.name.removesuffix(".tar.gz"), "build_wheel", folder)
+    sources = folder / archive.name.removesuffix(".tar.gz")
+    (sources / "build" / "lib").mkdir(parents=True)
+    (sources / "build" / "lib" / "stale.pth").write_text("import sys")  # what an earlier installation has left
+    return build(sources, "build_wheel", folder)
 
 
 @pytest.fixture(scope="module")
