@@ -143,6 +143,6 @@ def one_holder_chain(one_browser: Browser, tmp_path_factory: pytest.TempPathFact
 @pytest.fixture
 def holder_chain(one_holder_chain: HolderAndJackpotChain, window: Browser) -> Iterator[HolderAndJackpotChain]:
     """A chain with holders, a withheld state and a forced error, with the browser looking at it."""
-    with StagedNode(one_holder_chain.view) as node:
+    with StagedNode(one_holder_chain.view, one_holder_chain.chain.blobs) as node:
         window.base = node.url
         yield one_holder_chain

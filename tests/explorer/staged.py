@@ -14,8 +14,9 @@ class StagedNode(RecordedNode):
     """Answers every method as a node would whose chain stands still. Mutable: the index is read by one thread at a
     time."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, blobs: dict[bytes, bytes] | None = None) -> None:
         super().__init__()
+        self.blobs = {f"0x{root.hex()}": blob for root, blob in (blobs or {}).items()}
         self.view = view
         self._turn = threading.Lock()
 

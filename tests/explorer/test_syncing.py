@@ -51,7 +51,7 @@ def test_after_a_warp_pages_show_the_state_and_name_their_first_block(window: Br
         f"extrinsic/{downloaded['hash']}": (downloaded["signer"], "does not know whether the call succeeded"),
         "extrinsic/0x" + "77" * 32: ("Not available on this node", f"block {head + 1} or later"),
     }
-    with closing(view.indexes), StagedNode(view) as node:
+    with closing(view.indexes), StagedNode(view, full.chain.blobs) as node:
         view.sync_to(head)
         window.base = node.url
         for path, expected in pages.items():
