@@ -31,21 +31,15 @@ class Spent(NamedTuple):
 
 
 class Stopwatch:
-    """Measures the time since its creation. CPU time includes that of the process with the id ``helper``, if any."""
+    """Measures the time since its creation."""
 
-    def __init__(self, helper: int | None = None) -> None:
-        self._helper = helper
+    def __init__(self) -> None:
         self._wall_start = time.perf_counter()
-        self._cpu_start = self._read_cpu()
+        self._cpu_start = time.process_time()
 
     def read(self) -> Spent:
-        cpu = self._read_cpu() - self._cpu_start
+        cpu = time.process_time() - self._cpu_start
         return Spent(time.perf_counter() - self._wall_start, cpu)
-
-    def _read_cpu(self) -> float:
-        if self._helper is None:
-            return time.process_time()
-        return time.process_time() + seconds_of(self._helper)
 
 
 def cpu_seconds(work: Callable[[], object], times: int) -> float:

@@ -16,6 +16,8 @@ from functools import partial
 from itertools import pairwise
 from typing import Any, Literal
 
+from cachetools import FIFOCache
+
 from solvent.chain.consensus.slots import EARLY_SLOTS, SlotClock, slot_of_header
 from solvent.chain.effects import Ask, Punish
 from solvent.chain.importer import INVALID_POINTS, ImportEffect, Importer
@@ -132,7 +134,7 @@ class Sync:
         self._next: int | None = None
         """The height after the last range; None while following."""
         self._step_back = 1
-        self._wanted: dict[bytes, MissingBlock] = {}
+        self._wanted: FIFOCache[bytes, MissingBlock] = FIFOCache(MAX_WANTED)
 
     # --- reading
 
@@ -210,8 +212,6 @@ class Sync:
             return
         wanted = self._wanted.get(hash_)
         if wanted is None:
-            if len(self._wanted) >= MAX_WANTED:
-                del self._wanted[next(iter(self._wanted))]
             count = min(max(distance, 1), MAX_RANGE)
             wanted = self._wanted[hash_] = MissingBlock(number, count, [])
         if peer and peer not in wanted.peers and len(wanted.peers) < MAX_ATTEMPTS:

@@ -215,12 +215,10 @@ def describe(client: Client, account: bytes) -> dict[str, Any]:
 
 def _fetch_presence(client: Client, account: bytes) -> dict[str, Any]:
     """Return a validator's presence at the best block."""
-    validator = client.call("explorer_account", to_ss58(account))["validator"] or {}
-    return {
-        "lastSeen": validator.get("lastSeen"),
-        "absent": validator.get("absent", False),
-        "dueBlocks": validator.get("dueBlocks"),
-    }
+    validator = client.call("explorer_account", to_ss58(account))["validator"]
+    if validator is None:
+        return {"lastSeen": None, "absent": False, "dueBlocks": None}
+    return {key: validator[key] for key in ("lastSeen", "absent", "dueBlocks")}
 
 
 def _address(key: bytes) -> str:

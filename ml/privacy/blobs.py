@@ -5,7 +5,6 @@ It is transparent to training, replay and disputes.
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -13,7 +12,7 @@ from pathlib import Path
 from typing import Protocol
 
 from solvent.connection.blobs import root_of_file, root_of_pieces
-from solvent.machine.atomic_files import write_pieces
+from solvent.machine.atomic_files import temporary_beside, write_pieces
 from solvent.ml.privacy.encryption import is_sealed, seal, sealed_size, unseal
 from solvent.ml.privacy.keys import Keys
 from solvent.ml.training.tensors import ArtifactError
@@ -31,12 +30,9 @@ class PlainBlobs(Protocol):
 
 @contextmanager
 def _sealed_copy(key: bytes, path: Path) -> Iterator[Path]:
-    sealed = path.with_name(f".{path.name}.{threading.get_native_id()}.sealed")
-    try:
+    with temporary_beside(path) as sealed:
         write_pieces(sealed, seal(key, path))
         yield sealed
-    finally:
-        sealed.unlink(missing_ok=True)
 
 
 @dataclass(frozen=True)
@@ -83,12 +79,9 @@ class SealedBlobs:
 
     def save_blob(self, root: bytes, path: Path, max_bytes: int = MAX_BYTES) -> None:
         """Write the plain bytes of a blob to a file."""
-        sealed = path.with_name(f".{path.name}.{threading.get_native_id()}.sealed")
-        try:
+        with temporary_beside(path) as sealed:
             self.blobs.save_blob(root, sealed, sealed_size(max_bytes))
             if is_sealed(sealed):
                 write_pieces(path, unseal(self.find_keys(), sealed))
             else:
                 sealed.replace(path)
-        finally:
-            sealed.unlink(missing_ok=True)

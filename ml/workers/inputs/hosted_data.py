@@ -6,7 +6,6 @@ end with its submitter's server, and a submitter cannot have a solver work for n
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,7 +13,7 @@ from pathlib import Path
 from solvent.client import MAX_BLOB_BYTES, BlobFailed, ClientError
 from solvent.downloads.url_policy import PUBLIC_ONLY, Reach, admit_url
 from solvent.errors import UrlRefused
-from solvent.machine.atomic_files import write_pieces
+from solvent.machine.atomic_files import temporary_beside, write_pieces
 from solvent.ml.training.hashing import check_state, view_content
 from solvent.ml.training.tensor_files import file_limit, map_tensors
 from solvent.ml.training.tensors import Layout
@@ -76,16 +75,12 @@ class HostedBlobs:
         """Download the state with this root, as one file from a URL, to a file per tensor. Raises `FetchFailed`."""
         from solvent.downloads.remote import save_checked
 
-        state_file = next(iter(paths.values())).with_name(f".{root.hex()}.{threading.get_native_id()}")
-
         def split(downloaded: Path) -> None:
             for name, array in check_state(map_tensors(downloaded, layout), root).items():
                 write_pieces(paths[name], [view_content(array)])
 
-        try:
+        with temporary_beside(next(iter(paths.values()))) as state_file:
             save_checked(self.urls(root), state_file, file_limit(layout), self.session.reach or PUBLIC_ONLY, split)
-        finally:
-            state_file.unlink(missing_ok=True)
         self._share(root, [paths[name] for name in sorted(paths)])
 
     def urls(self, root: bytes) -> list[str]:
