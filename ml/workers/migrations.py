@@ -3,62 +3,24 @@
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 from pathlib import Path
 
-from solvent.connection.blobs import root_of_file
-from solvent.machine.atomic_files import write_atomically
-from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.workers.audit.result_cache import ResultCache, roots_note
-from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, read_key_file
-from solvent.ml.workers.resources.limits import BLOBS
-from solvent.ml.workers.resources.task_folders import KEY_FILE, list_task_folders, read_end_time
+from solvent.ml.workers.resources.task_folders import list_task_folders
 from solvent.ml.workers.service.session import Session
 from solvent.runtime.pallets import proofs, tasks
 
-FORMAT_FILE = "format"
-FORMAT = b"1\n"
-"""In a folder of this format, every file of the shared cache was stored under its own root."""
-_BLOB_NAME = re.compile("[0-9a-f]{64}")
 _OLD_ROOTS_NOTE = re.compile(r"roots-(\d+)-([1-9]\d*)\.note")
 
 
 def migrate_folder(session: Session) -> None:
     """Migrate the session's folder. It may be interrupted and repeated. Raises `ClientError` if it needs the node."""
-    if not (session.folder / FORMAT_FILE).exists():
-        _remove_decrypted_downloads(session)
-        with suppress(OSError):  # a full disk must not keep the worker from its open tasks
-            write_atomically(session.folder / FORMAT_FILE, FORMAT)
     for folder in list_task_folders(session.folder):
         for note in folder.glob("roots-*.note"):
             if name := _OLD_ROOTS_NOTE.fullmatch(note.name):
                 _rename_roots_note(session, note, attempt=int(name[1]), segment=int(name[2]))
-
-
-def _remove_decrypted_downloads(session: Session) -> None:
-    """Move private samples from the shared cache into the folder of their open task, or else delete them.
-
-    Releases up to 0.6.0 kept them there, under the root of their encryption.
-    """
-    for download in sorted((session.folder / BLOBS).glob("*")):
-        if not _BLOB_NAME.fullmatch(download.name) or root_of_file(download).hex() == download.name:
-            continue
-        folders = list_task_folders(session.folder)
-        owner = next((folder for folder in folders if _is_owner(session, folder, download)), None)
-        if owner is None:
-            download.unlink()
-        else:
-            download.replace(owner / SAMPLES_FILE)
-
-
-def _is_owner(session: Session, folder: Path, download: Path) -> bool:
-    """Return whether a task is open, and its stored keys have decrypted a download."""
-    if read_end_time(folder) is not None or not (folder / KEY_FILE).exists():
-        return False
-    keys = read_key_file(folder).keys
-    return SealedBlobs(session.chain, lambda: keys).is_content_of(download, bytes.fromhex(download.name))
 
 
 def _rename_roots_note(session: Session, note: Path, attempt: int, segment: int) -> None:

@@ -19,6 +19,7 @@ proves them (`solvent.proven`), since an invented one would make the worker publ
 
 from __future__ import annotations
 
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -29,7 +30,7 @@ from solvent.ml.privacy.keys import Keys, are_tagged_for, open_keys, public_keys
 from solvent.ml.training.proof import Name, plain_blob_root
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.inputs.accepted_jobs import has_accepted
-from solvent.ml.workers.resources.limits import TaskRefused
+from solvent.ml.workers.resources.limits import BLOBS, TaskRefused
 from solvent.ml.workers.resources.task_folders import KEY_FILE
 from solvent.ml.workers.service.session import Session
 from solvent.proven import is_development_chain, require_proven
@@ -96,6 +97,17 @@ def blobs_of(session: Session, task_id: bytes, blobs: PlainBlobs | None = None) 
     `ArtifactError` if the worker lacks the task's keys."""
     blobs = blobs or session.chain
     return SealedBlobs(blobs, partial(find_keys, session, task_id)) if find_keys(session, task_id) else blobs
+
+
+def migrate_samples(blobs: SealedBlobs, root: bytes, path: Path) -> None:
+    """Move a task's samples to ``path`` in its folder, if its keys have decrypted them into the shared cache.
+
+    Releases up to 0.6.0 kept them there, under the ``root`` of their encryption.
+    """
+    download = path.parent.with_name(BLOBS) / root.hex()
+    with suppress(FileNotFoundError):
+        if not path.exists() and blobs.is_content_of(download, root):
+            download.replace(path)
 
 
 def naming_of(session: Session, task_id: bytes) -> Name:

@@ -38,7 +38,7 @@ from solvent.ml.training.weights.start_weights import find_sources, find_untouch
 from solvent.ml.workers.inputs.frozen_tensors import read_frozen
 from solvent.ml.workers.inputs.hosted_data import HostedBlobs
 from solvent.ml.workers.inputs.own_start import find_own_start
-from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of
+from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of, migrate_samples
 from solvent.ml.workers.inputs.start_state import StartState, fetch_cached
 from solvent.ml.workers.resources.activations import choose_schedule
 from solvent.ml.workers.resources.compute import CPU, Allocation
@@ -185,6 +185,7 @@ def fetch_file(blobs: FileBlobs, root: bytes, limit: int, cache: Path) -> Path:
 def _fetch_decrypted(blobs: SealedBlobs, root: bytes, limit: int, path: Path) -> Path:
     """Make ``path`` the plain content of an encrypted blob, and return it. A file on disk is used only if the task's
     keys could have decrypted it."""
+    migrate_samples(blobs, root, path)
     if not path.exists() or path.stat().st_size > limit or not blobs.is_content_of(path, root):
         blobs.save_blob(root, path, limit)
     return path

@@ -292,8 +292,8 @@ class Reservations:
         """Return the bytes of the files on disk."""
         return sum(_size(path) for path in self._entries())
 
-    def delete_unused(self, task_id: bytes, roots: Collection[bytes]) -> int:
-        """Delete those of an ended task's downloads that no task keeps, and return the bytes freed."""
+    def delete_unused(self, task_id: bytes | None, roots: Collection[bytes]) -> int:
+        """Delete those downloads that no task keeps, and return the bytes freed. The task ``task_id`` has ended."""
         with self._lock:  # a task that is admitted later finds them gone, and downloads them
             used = list_used_downloads(list_task_folders(self.folder))
             if used is None:

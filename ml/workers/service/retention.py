@@ -23,7 +23,7 @@ from typing import Any, Protocol
 from solvent.caching import CachingClient
 from solvent.client import Client, ClientError
 from solvent.ml.training.checkpoints.store import checkpoint_name
-from solvent.ml.workers.resources.limits import Reservations
+from solvent.ml.workers.resources.limits import BLOBS, Reservations
 from solvent.ml.workers.resources.task_folders import (
     close_task_folder,
     delete_task_folder,
@@ -194,7 +194,18 @@ class Sweeper:
                 self._complain(folder, error)
         for task_id in self._superseded.difference(held):
             self._delete_superseded(task_id)
+        self._delete_stray_downloads()
         return is_complete
+
+    def _delete_stray_downloads(self) -> None:
+        """Delete the old downloads that no task's folder lists, since no task's end would delete them."""
+        cache = self._session.folder / BLOBS
+        written_before = time.time() - KEPT_SECONDS
+        with suppress(OSError):  # a job may be making room meanwhile; the next sweep tries again
+            old_files = [path for path in cache.glob("[0-9a-f]" * 64) if path.stat().st_mtime < written_before]
+            freed = self._session.reservations.delete_unused(None, [bytes.fromhex(path.name) for path in old_files])
+            if freed:
+                self._session.log.event("downloads_deleted", freed=freed)
 
     def _delete_superseded(self, task_id: bytes) -> None:
         """Delete a superseded task's folder once it is closed: a part may settle before the one that it continues."""

@@ -18,15 +18,15 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import NamedTuple
 
-from solvent.client import BadAnswer, BlobFailed
+from solvent.client import BadAnswer, BlobFailed, RpcFailed
 from solvent.connection.blobs import root_of_file
 from solvent.formats.state_files import StoredState
-from solvent.ml.privacy.blobs import SealedBlobs
+from solvent.ml.privacy.blobs import PlainBlobs, SealedBlobs
 from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.proof import checkpoint_steps, find_partial_manifest, read_manifest
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.admission.upload_room import read_own_quota
-from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of, find_readers
+from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of, find_readers, migrate_samples
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.resources.limits import BLOBS
 from solvent.ml.workers.service.agenda import do_first
@@ -115,7 +115,11 @@ class LazyUploader:
 
     def _find_wanted(self, roots: Collection[bytes]) -> list[bytes]:
         notifications = self._session.notifications
-        return sorted(notifications.find_wanted(roots) if notifications else self._session.chain.wanted_blobs(roots))
+        find_wanted = notifications.find_wanted if notifications else self._session.chain.wanted_blobs
+        try:
+            return sorted(find_wanted(roots))
+        except RpcFailed:  # such as a rate limit, which must not end the turn before its jobs start
+            return []
 
     def _read_manifest(self, proof: Proof) -> bool:
         """Note the files of a proof's states, by the roots in its manifest, and those of the task's inputs."""
@@ -125,13 +129,13 @@ class LazyUploader:
             manifest = find_partial_manifest(blobs, read_manifest(blobs, proof.manifest))
         except (BlobFailed, BadAnswer, ArtifactError):  # looked for again in the next turn
             return False
-        files = self._find_inputs(task_id)
+        files = self._find_inputs(task_id, blobs)
         for state in manifest.states:
             files[state.blob] = LocalFile(task_id, self._path(task_id, state))
         self._kept[proof] = files
         return True
 
-    def _find_inputs(self, task_id: bytes) -> dict[bytes, LocalFile]:
+    def _find_inputs(self, task_id: bytes, blobs: PlainBlobs) -> dict[bytes, LocalFile]:
         """Return the downloads of a task's data, step scalars and start state, by their blobs."""
         chain = self._session.chain
         readers = find_readers(self._session, task_id)
@@ -139,8 +143,9 @@ class LazyUploader:
         start = readers.start if readers is not None else chain.read(tasks.STARTS, task_id) or ()
         verbatim = {item.root: True for item in start} | {spec.scalars_blob: True, spec.data_blob: False}
         paths = {root: self._session.folder / BLOBS / root.hex() for root in verbatim}
-        if readers is not None:
+        if isinstance(blobs, SealedBlobs):
             paths[spec.data_blob] = self._session.folder / task_id.hex() / SAMPLES_FILE
+            migrate_samples(blobs, spec.data_blob, paths[spec.data_blob])
         return {root: LocalFile(task_id, path, verbatim[root], is_input=True) for root, path in paths.items()}
 
     def _path(self, task_id: bytes, state: StoredState) -> Path:

@@ -64,6 +64,7 @@ SENTENCES: dict[str, str | tuple[str, ...]] = {
     "replaying_alone": "Replaying the other segments of task {task} one at a time, since a replay failed: {reason}",
     "ask_resumed": "Taking jobs again; {reason}.",
     "declined": "Declined task {task}: {reason}",
+    "downloads_deleted": "Freed {freed} of downloads that no task uses.",
     "files_deleted": "Freed {freed} of task {task}, which has ended.",
     "files_not_deleted": "Cannot delete the files of task {task}, which has ended: {error}",
     "base_fetched": "Downloaded the base model of task {task} from {url}.",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -17,21 +18,22 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskTerms, build_task, key_of
 from solvent.downloads.url_policy import Reach
+from solvent.errors import RateLimited
 from solvent.ml.adversaries.verifiers import verifier_strategy
 from solvent.ml.privacy import encryption
 from solvent.ml.privacy.keys import public_keys, seal_keys, tag_key
-from solvent.ml.workers import migrations
 from solvent.ml.workers.inputs import private_tasks
 from solvent.ml.workers.inputs.hosted_data import HostedBlobs
 from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, SUBMITTER_LABEL, ReusedTaskId, UntaggedKeys
 from solvent.ml.workers.inputs.task_inputs import fetch_task_inputs
 from solvent.ml.workers.migrations import migrate_folder
 from solvent.ml.workers.resources.limits import BLOBS
-from solvent.ml.workers.resources.task_folders import KEY_FILE
+from solvent.ml.workers.resources.task_folders import DOWNLOADS, KEY_FILE
+from solvent.ml.workers.service.retention import Sweeper
 from solvent.ml.workers.solving.lazy_upload import LocalFile, NotBrought
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
-from solvent.runtime.pallets import disputes, groups, system, tasks, workers
+from solvent.runtime.pallets import disputes, groups, proofs, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
 from tests.support.copied_tasks import copy_task
 
@@ -236,23 +238,47 @@ def test_a_drawn_worker_waits_for_the_rotation_that_rescues_a_task(market: Palle
     assert market.payments(task)[account(VERIFIER), "verifier"] > 0
 
 
-def test_samples_that_an_older_release_decrypted_move_into_their_tasks_folder(market: PalletMarket) -> None:
+@pytest.mark.parametrize("need", ["computing", "uploading"])
+def test_samples_that_an_older_release_decrypted_move_into_their_tasks_folder(market: PalletMarket, need: str) -> None:
     task = market.submit(OWNER, TERMS)
     with older_workers(market):
-        spec = market.run_to_status(task, "training").spec
-    session = market.workers[SOLVER].session
+        spec = market.run_to_status(task, "proved").spec
+    solver = market.workers[SOLVER]
     own_file = folder_of(market, SOLVER, task) / SAMPLES_FILE
-    old_file = own_file.rename(session.folder / BLOBS / spec.data_blob.hex())
+    old_file = own_file.rename(solver.session.folder / BLOBS / spec.data_blob.hex())
+    os.utime(old_file, (0, 0))
+    own_file.with_name(DOWNLOADS).unlink()
     del market.hosts.blobs[spec.data_blob]
-    of_ended_task = old_file.with_name(bytes(32).hex())
-    of_ended_task.write_bytes(SAMPLES)
-    public = old_file.with_name(tensor_root(b"public").hex())
-    public.write_bytes(b"public")
 
-    migrate_folder(session)
-    assert (old_file.exists(), of_ended_task.exists(), public.exists()) == (False, False, True)
-    fetch_task_inputs(session, task, spec, trains=True, is_taken=True)
+    Sweeper(solver.session).finish()
+    if need == "computing":
+        fetch_task_inputs(solver.session, task, spec, trains=True, is_taken=True)
+    else:
+        solver.uploader._read_manifest(solver.session.chain.read(proofs.PROOFS, task))
     assert own_file.read_bytes() == SAMPLES
-    with patch.object(migrations, "root_of_file") as hash_file:
+    assert not old_file.exists()
+
+
+def test_old_downloads_of_no_task_are_deleted_by_a_sweep_and_not_read_at_the_start(market: PalletMarket) -> None:
+    spec = market.run_to_status(market.submit(OWNER, TERMS), "proved").spec
+    session = market.workers[SOLVER].session
+    roots = (bytes(32), spec.data_blob, tensor_root(b"recent"))
+    stray, listed, recent = files = [session.folder / BLOBS / root.hex() for root in roots]
+    for file in files:
+        file.write_bytes(SAMPLES)
+    for file in (stray, listed):
+        os.utime(file, (0, 0))
+    with patch.object(Path, "open", side_effect=AssertionError):
         migrate_folder(session)
-    hash_file.assert_not_called()
+    assert stray.exists()
+    Sweeper(session).finish()
+    assert (stray.exists(), listed.exists(), recent.exists()) == (False, True, True)
+
+
+def test_a_rate_limit_on_asking_for_wanted_blobs_does_not_end_the_solvers_turn(market: PalletMarket) -> None:
+    market.run_to_status(market.submit(OWNER, TERMS), "proved")
+    solver = market.workers[SOLVER]
+    with patch.object(solver.session.chain, "wanted_blobs", side_effect=RateLimited.of_http("node")) as ask:
+        solver.turn()
+        solver.turn()
+    ask.assert_called()
