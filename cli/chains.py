@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NamedTuple, NoReturn, TypeVar
 
 import click
 
@@ -18,18 +18,37 @@ from solvent.cli.paths import UserPath, default_base_path
 from solvent.machine.directories import expand_home
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.node.keystore import write_private
-from solvent.node.networks import CHAINS, LOCAL_NAMES, TEST_NETWORKS, compute_genesis_hash, read_bootnodes, starting_on
+from solvent.node.networks import (
+    CHAINS,
+    LATEST_NAME,
+    LOCAL_NAMES,
+    NUMBERED_NAMES,
+    TEST_NETWORKS,
+    compute_genesis_hash,
+    read_bootnodes,
+    starting_on,
+)
 from solvent.runtime.block import Block
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import NoAuthorities, canonical_json, parse_genesis
 from solvent.runtime.pallet import Defect
 from solvent.runtime.pallets import system
+from solvent.runtime.releases.versions import newest_sealed
 from solvent.text_files import read_text_file
 
 F = TypeVar("F", bound=Callable[..., object])
 CHAIN_HELP = f"Use this chain: a genesis file, or one of {', '.join(CHAINS)}."
 PINNED = "genesis.json"
 """The file in a data directory with the genesis that ``--join`` or the name of a test network first gave it."""
+PEERS = "network/peers.json"
+
+
+class StoredChain(NamedTuple):
+    """What a database shows of a chain with blocks: the runtime ``version`` of the best one, and known ``upgrades``."""
+
+    genesis_hash: bytes
+    version: int
+    upgrades: dict[int, int]
 
 
 def load_chain(chain: str, template: bool = False) -> dict[str, Any]:
@@ -56,18 +75,59 @@ def load_chain(chain: str, template: bool = False) -> dict[str, Any]:
 def load_chain_for(chain: str, folder: Path | None) -> dict[str, Any]:
     """Load the genesis to run in a data directory, or exit with an error. Writes nothing.
 
-    A test network has the same genesis hash on every runtime. So only the directory can tell on which one its chain
-    began: by its pinned genesis or, if it has none, by its blocks.
+    A test network has the same genesis hash on every runtime. On which one its chain began is told by the number in
+    its name, or else by the directory: its pinned genesis, its blocks, or that it has neither.
     """
     newest = load_chain(chain)
-    if chain not in TEST_NETWORKS or folder is None:
+    if chain in NUMBERED_NAMES:
+        return starting_on(NUMBERED_NAMES[chain], TEST_NETWORKS[chain]())
+    if chain not in TEST_NETWORKS or folder is None or not is_used(folder):
         return newest
-    if not (folder / PINNED).exists():
-        return _recall_upgrades(TEST_NETWORKS[chain](), folder) or newest
-    pinned = load_chain(str(folder / PINNED))
-    if compute_genesis_hash(pinned) != compute_genesis_hash(newest):
-        fail(f"{folder / PINNED} is the genesis of another network than {chain}; use another --base-path")
-    return pinned
+    stored = _read_stored_chain(folder)
+    if (folder / PINNED).exists():
+        pinned = load_chain(str(folder / PINNED))
+        if compute_genesis_hash(pinned) != compute_genesis_hash(newest):
+            fail(
+                f"{folder / PINNED} is the genesis of another network than {chain}; use another --base-path, or "
+                f"leave that network with `solvent purge-chain --leave-network --base-path {folder}`"
+            )
+        if stored is None or not _starts_later(pinned, stored.version):  # else it outlasted a purged chain
+            return pinned
+    if stored is not None:
+        return _recall_upgrades(TEST_NETWORKS[chain](), stored)
+    # Releases up to 0.7.0 pinned nothing for `local` and `testnet`, and began them on the first runtime.
+    return newest if chain == LATEST_NAME else TEST_NETWORKS[chain]()
+
+
+def recall_test_network(chain: str | None, folder: Path) -> dict[str, Any] | None:
+    """Return the genesis to pin before a directory's blocks are deleted; None if there is nothing to remember."""
+    if chain not in TEST_NETWORKS and (folder / PINNED).exists():
+        return None
+    stored = _read_stored_chain(folder)
+    if chain is not None and chain in TEST_NETWORKS:
+        candidates = [load_chain_for(chain, folder)]
+    else:
+        candidates = [_recall_upgrades(build(), stored) for build in set(TEST_NETWORKS.values()) if stored]
+    for genesis in candidates:
+        if stored is None or compute_genesis_hash(genesis) == stored.genesis_hash:
+            return genesis
+    return None
+
+
+def refuse_old_name(chain: str | None) -> None:
+    """Exit with an error if a name would begin a test network on an outdated runtime."""
+    version = NUMBERED_NAMES.get(chain or "")
+    if version is not None and version < newest_sealed():
+        fail(
+            f"{chain} begins on the outdated runtime version {version}, so it only opens an existing data directory. "
+            "For a new network, use --chain local. To join an old one, run `solvent build-spec --chain local > "
+            f'genesis.json`, set "upgrades" there to {{"{version}": 1}}, and use --chain genesis.json'
+        )
+
+
+def is_used(folder: Path) -> bool:
+    """Return whether a data directory belongs to a network, even if its blocks were purged."""
+    return has_database(folder) or (folder / PINNED).exists() or (folder / PEERS).exists()
 
 
 def has_database(folder: Path) -> bool:
@@ -75,8 +135,8 @@ def has_database(folder: Path) -> bool:
     return (folder / "db" / "CURRENT").is_file()
 
 
-def _recall_upgrades(genesis: dict[str, Any], folder: Path) -> dict[str, Any] | None:
-    """Return a genesis with the upgrade under which a data directory's blocks were made; None if it has no blocks."""
+def _read_stored_chain(folder: Path) -> StoredChain | None:
+    """Read a data directory's chain; None if it has no block after genesis, or cannot be read."""
     if not has_database(folder):
         return None
     try:
@@ -87,21 +147,36 @@ def _recall_upgrades(genesis: dict[str, Any], folder: Path) -> dict[str, Any] | 
             ledger = Ledger(store, is_primary)
             if not ledger.head_number:
                 return None
-            version = system.RUNTIME_VERSION.get(ledger.state())
-    except (SolventError, OSError) as error:
-        fail(str(error))
-    activated = ledger.upgrades.keys() - {system.FIRST_RULES}
+            return StoredChain(ledger.genesis_hash, system.RUNTIME_VERSION.get(ledger.state()), dict(ledger.upgrades))
+    except (SolventError, OSError):  # a command that needs the database reports it
+        return None
+
+
+def _starts_later(genesis: dict[str, Any], version: int) -> bool:
+    """Return whether a genesis runs a later runtime than ``version`` from its first block."""
+    return any(int(later) > version and height == 1 for later, height in genesis.get("upgrades", {}).items())
+
+
+def _recall_upgrades(genesis: dict[str, Any], stored: StoredChain) -> dict[str, Any]:
+    """Return a genesis with the upgrade under which stored blocks were made."""
+    activated = stored.upgrades.keys() - {system.FIRST_RULES}
     if not activated:  # there was none, its block is not final yet, or warp sync skipped it
-        return starting_on(version, genesis)
+        return starting_on(stored.version, genesis)
     # Version 1 has no votes, so the first upgrade was the genesis file's.
     first = min(activated)
-    return {**genesis, "upgrades": {str(first): ledger.upgrades[first]}}
+    return {**genesis, "upgrades": {str(first): stored.upgrades[first]}}
 
 
 def pin_genesis(genesis: dict[str, Any], folder: Path) -> None:
     """Write a genesis to the data directory, for later starts and for commands that take ``--chain``."""
     folder.mkdir(parents=True, exist_ok=True)
     write_private(folder / PINNED, canonical_json(genesis).encode())
+
+
+def pin_if_new(chain: str | None, genesis: dict[str, Any], folder: Path) -> None:
+    """Pin a test network's genesis in a new directory. Call it first: a database without a pin means an old network."""
+    if chain in TEST_NETWORKS and not is_used(folder):
+        pin_genesis(genesis, folder)
 
 
 def chain_options(function: F) -> F:

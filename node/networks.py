@@ -181,7 +181,10 @@ CHAINS: dict[str, Callable[[], dict[str, Any]]] = {
     "mainnet": lambda: template_genesis("mainnet"),
 }
 """Chains that go by a name instead of a genesis file."""
-LOCAL_NAMES = ("local", "local-latest", *(f"local-{version}" for version in DIGESTS if version > FIRST_RULES))
+NUMBERED_NAMES = {f"local-{version}": version for version in DIGESTS if version > FIRST_RULES}
+"""The names of ``local`` that say on which runtime it began."""
+LATEST_NAME = "local-latest"
+LOCAL_NAMES = ("local", LATEST_NAME, *NUMBERED_NAMES)
 """The names of ``local``. Users have stored it under each of them."""
 TEST_NETWORKS = {**dict.fromkeys(LOCAL_NAMES, local_genesis), "testnet": six_genesis}
 """The names whose upgrades depend on the release that began a data directory, and their genesis without upgrades."""

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from solvent.chain.rules import rules_of_block
-from solvent.cli.chains import CHAIN_HELP, load_chain
+from solvent.cli.chains import CHAIN_HELP, load_chain, refuse_old_name
 from solvent.cli.output import fail, print_document, say
 from solvent.node.config import has_one_author, require_development_genesis
 from solvent.node.genesis_check import validate_startable
@@ -36,6 +36,7 @@ def command(chain: str, raw: bool) -> None:
     for tokens of real value: add authorities and balances, check the file with build-spec --chain FILE, and distribute
     it. All of them start on the newest runtime.
     """
+    refuse_old_name(chain)
     genesis = load_chain(chain, template=True)
     if "raw" not in genesis:
         parameters = build_parameters(genesis["preset"], genesis["parameters"])

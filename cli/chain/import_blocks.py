@@ -17,7 +17,7 @@ from solvent.chain.storage.archive import ArchiveError, ArchiveImport, Contents,
 from solvent.chain.storage.db import Database
 from solvent.chain.storage.state_window import restore_window
 from solvent.chain.storage.store import Store
-from solvent.cli.chains import PINNED, chain_options, data_of, load_chain_for, log_runtime_defect
+from solvent.cli.chains import chain_options, data_of, is_used, load_chain_for, log_runtime_defect, pin_genesis
 from solvent.cli.output import fail, progress_bar, say
 from solvent.cli.paths import UserPath
 from solvent.node.config import DEVELOPMENT_WINDOW
@@ -41,8 +41,9 @@ def command(chain: str | None, base_path: Path | None, file: Path) -> None:
         fail(f"{folder} holds no chain yet; specify its genesis file with --chain")
     try:
         genesis = load_chain_for(chain or "dev", folder) if chain is not None or base_path is None else None
-        if is_new and chain in TEST_NETWORKS and not (folder / PINNED).exists():
+        if genesis is not None and chain in TEST_NETWORKS and not is_used(folder):
             genesis = _match_first_block(TEST_NETWORKS[chain](), file) or genesis
+            pin_genesis(genesis, folder)
         with Database(folder / "db") as database:
             if genesis is not None:
                 ledger = open_ledger(database, genesis, DEVELOPMENT_WINDOW, is_primary)

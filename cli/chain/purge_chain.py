@@ -12,7 +12,15 @@ import click
 
 from solvent.chain.consensus.signing_memory import signing_memory
 from solvent.chain.storage.db import Batch, Database, DatabaseError, DatabaseLocked
-from solvent.cli.chains import PINNED, chain_options, data_of, fail_without_chain
+from solvent.cli.chains import (
+    PEERS,
+    PINNED,
+    chain_options,
+    data_of,
+    fail_without_chain,
+    pin_genesis,
+    recall_test_network,
+)
 from solvent.cli.output import fail, say
 from solvent.cli.prompts import confirm
 from solvent.cli.worker_folders import WORKERS, list_worker_folders, locking
@@ -23,7 +31,7 @@ from solvent.node.keystore import development_signer
 from solvent.runtime.crypto import to_ss58
 
 GOES = ("db", "index", "blobs")
-GOES_WITH_NETWORK = (PINNED, "network/peers.json")
+GOES_WITH_NETWORK = (PINNED, PEERS)
 SUBMITTER_FOLDERS = ("results", "tasks", "runs", "weights")
 
 
@@ -91,8 +99,9 @@ def _delete(path: Path, folder: Path) -> None:
 @click.option(
     "--leave-network",
     is_flag=True,
-    help="Also delete the pinned genesis, the peers' addresses and the signing history, to join a network that was "
-    "reset or another one. A validator that returns to the same chain without its history can be slashed.",
+    help="Also delete the pinned genesis, the peers' addresses and the signing history, to begin a new network, or to "
+    "join one that was reset or another one. A validator that returns to the same chain without its history can be "
+    "slashed.",
 )
 def command(chain: str | None, base_path: Path | None, yes: bool, leave_network: bool = False) -> None:
     """Delete a node's blocks, state, index and blobs, but not its keys.
@@ -133,6 +142,8 @@ def command(chain: str | None, base_path: Path | None, yes: bool, leave_network:
             )
         if not yes and not confirm("Delete?", "pass --yes to delete without confirmation"):
             fail("nothing was deleted")
+        if not leave_network and (genesis := recall_test_network(chain, folder)):
+            pin_genesis(genesis, folder)
         for path in doomed:
             _delete(path, folder)
         if memory:

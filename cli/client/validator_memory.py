@@ -9,7 +9,7 @@ import click
 
 from solvent.chain.consensus.signing_memory import MemoryRefused, export_memory, import_memory
 from solvent.chain.storage.db import Database, DatabaseError
-from solvent.cli.chains import CHAIN_HELP, chain_options, existing_chain, load_chain
+from solvent.cli.chains import CHAIN_HELP, chain_options, existing_chain, load_chain_for, pin_if_new
 from solvent.cli.output import fail, say
 from solvent.cli.paths import UserPath
 from solvent.node.keystore import write_private
@@ -47,9 +47,11 @@ def export_command(chain: str | None, base_path: Path | None, file: Path) -> Non
 @click.argument("file", type=UserPath(exists=True, dir_okay=False))
 def import_command(chain: str, base_path: Path, file: Path) -> None:
     """Import a signing history from FILE, before the node's first start."""
-    genesis_hash = compute_genesis_hash(load_chain(chain))
+    genesis = load_chain_for(chain, None)
+    genesis_hash = compute_genesis_hash(genesis)
     try:
         document = json.loads(read_text_file(file))
+        pin_if_new(chain, genesis, base_path)
         (base_path / "db").mkdir(parents=True, exist_ok=True, mode=0o700)
         with Database(base_path / "db") as database:
             batch, keys = import_memory(database, document, genesis_hash)

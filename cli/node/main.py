@@ -12,7 +12,7 @@ import click
 from solvent.chain.ledger import Ledger
 from solvent.chain.runtime_upgrades.schedule import upgrades_to_come
 from solvent.chain.sync.block_sync import SyncState
-from solvent.cli.chains import CHAIN_HELP, load_chain, load_chain_for, pin_genesis
+from solvent.cli.chains import CHAIN_HELP, is_used, load_chain, load_chain_for, pin_genesis, pin_if_new, refuse_old_name
 from solvent.cli.checks import print_checks
 from solvent.cli.node.dev import base_path_of, run_development
 from solvent.cli.node.invitation import Invitation, load_invited
@@ -29,7 +29,7 @@ from solvent.connection.outdated_runtime import describe_outdated_runtime
 from solvent.known_networks import confirm_network, forget_network
 from solvent.node.config import has_one_author, http_url, local_url
 from solvent.node.genesis_check import validate_startable
-from solvent.node.networks import TEST_NETWORKS, NetworkConfig, describe_known_keys
+from solvent.node.networks import NUMBERED_NAMES, TEST_NETWORKS, NetworkConfig, describe_known_keys
 from solvent.node.upgrades import describe_rules
 from solvent.p2p.addresses import ALL_INTERFACES, parse_address
 from solvent.runtime.crypto import to_ss58
@@ -128,9 +128,13 @@ def command(
     if (join or joining.public_addr) and (danger := describe_known_keys(genesis)):
         warn(danger)
     with base_path_of(base_path, temporary, default_folder) as folder:
-        is_pinned = join is not None or chain in TEST_NETWORKS
+        if not is_used(folder):
+            refuse_old_name(chain)
+        is_pinned = join is not None or (chain in TEST_NETWORKS and chain not in NUMBERED_NAMES)
         try:
-            _run(joining.configure(folder, genesis), name or known or folder.name, is_pinned)
+            config = joining.configure(folder, genesis)
+            pin_if_new(chain, genesis, folder)
+            _run(config, name or known or folder.name, is_pinned)
         except (SolventError, OSError) as error:
             fail(str(error))
     say("Stopped; all finalized blocks are on disk." if not temporary else "Stopped.")
@@ -172,6 +176,8 @@ def check(chain: str | None, base_path: Path | None, joining: Joining, as_json: 
         raise click.UsageError("a development chain has no network, so there is nothing to check")
     validate_startable(genesis)
     folder = base_path or default_base_path(default_folder)
+    if not is_used(folder):
+        refuse_old_name(chain)
     print_checks(check_node(joining, genesis, folder), "solvent node", as_json)
 
 

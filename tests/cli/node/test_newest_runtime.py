@@ -16,7 +16,7 @@ from solvent.bench.market.harness.ledger import LedgerConnection
 from solvent.chain.consensus.signing_memory import signing_memory
 from solvent.chain.consensus.slot_author import AUTHORED
 from solvent.chain.storage.db import Database
-from solvent.cli.chains import PINNED, load_chain, load_chain_for, pin_genesis
+from solvent.cli.chains import PEERS, PINNED, is_used, load_chain, load_chain_for, pin_genesis
 from solvent.cli.node.main import warn_of_outdated_runtime
 from solvent.cli.root import solvent
 from solvent.ml.workers.service.session import Session, run
@@ -40,7 +40,7 @@ def open_chain(folder: Path, genesis: dict[str, Any]) -> validators.Authorities:
         return validators.Authorities(folder / "db")
 
 
-@pytest.mark.parametrize("name", ["local", "local-latest", "local-2", "testnet", "canary", "mainnet"])
+@pytest.mark.parametrize("name", ["local", "local-latest", f"local-{newest_sealed()}", "testnet", "canary", "mainnet"])
 def test_every_named_network_starts_on_the_newest_runtime(name: str, tmp_path: Path) -> None:
     assert load_chain(name, template=True)["upgrades"] == NEWEST
     if name in TEST_NETWORKS:
@@ -97,9 +97,79 @@ def test_the_exported_blocks_of_an_old_test_network_are_imported_by_its_name(tmp
     assert load_chain_for("local", copy)["upgrades"] == {"2": 1}
 
 
-def test_a_database_without_blocks_starts_on_the_newest_runtime(tmp_path: Path) -> None:
-    with open_chain(tmp_path, local_genesis()):
-        pass
+@pytest.mark.parametrize("is_purged", [False, True])
+@pytest.mark.parametrize(
+    ("name", "version"), [("local", 1), ("testnet", 1), ("local-5", 5), ("local-latest", newest_sealed())]
+)
+def test_a_used_directory_without_blocks_or_a_genesis_file_keeps_what_its_name_meant(
+    tmp_path: Path, name: str, version: int, is_purged: bool
+) -> None:
+    if is_purged:
+        networks.save_peers((tmp_path / PEERS).parent, b"[]")
+    else:
+        with open_chain(tmp_path, TEST_NETWORKS[name]()):
+            pass
+    assert load_chain_for(name, tmp_path) == starting_on(version, TEST_NETWORKS[name]())
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("name", "version", "options"),
+    [("local", 1, []), ("local", 4, []), ("testnet", 1, []), ("local", 4, ["--chain", "local"])],
+)
+def test_a_purged_directory_keeps_its_runtime_until_it_leaves_the_network(
+    tmp_path: Path, name: str, version: int, options: list[str]
+) -> None:
+    stored = starting_on(version, TEST_NETWORKS[name]())
+    with open_chain(tmp_path, stored) as chain:
+        chain.grow(2)
+    purge = ["purge-chain", "--base-path", str(tmp_path), "--yes", *options]
+    assert CliRunner().invoke(solvent, purge).exit_code == 0
+    assert load_chain_for(name, tmp_path) == stored
+    assert CliRunner().invoke(solvent, [*purge, "--leave-network"]).exit_code == 0
+    assert load_chain_for(name, tmp_path)["upgrades"] == NEWEST
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("name", "version"), [("local", 1), ("local-5", 5)])
+def test_the_genesis_file_of_a_purged_chain_does_not_override_later_blocks(
+    tmp_path: Path, name: str, version: int
+) -> None:
+    pin_genesis(load_chain("local"), tmp_path)
+    stored = starting_on(version, local_genesis())
+    with open_chain(tmp_path, stored) as chain:
+        chain.grow(1)
+    assert load_chain_for(name, tmp_path) == stored
+
+
+@pytest.mark.extended
+def test_a_numbered_name_is_trusted_over_blocks_that_show_only_a_later_upgrade(tmp_path: Path) -> None:
+    with open_chain(tmp_path, starting_on(6, local_genesis())) as chain:
+        chain.grow(1)
+    assert load_chain_for("local-5", tmp_path)["upgrades"] == {"5": 1}
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("command", [["node"], ["node", "check"], ["build-spec"]])
+def test_an_outdated_numbered_name_begins_no_network(tmp_path: Path, command: list[str]) -> None:
+    folder = ["--base-path", str(tmp_path)] if "node" in command else []
+    done = CliRunner().invoke(solvent, [*command, "--chain", "local-5", *folder])
+    assert done.exit_code == 1
+    assert "--chain genesis.json" in " ".join(done.output.split())
+    assert not is_used(tmp_path)
+
+
+@pytest.mark.extended
+def test_a_node_that_fails_at_its_first_start_keeps_the_newest_runtime(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail_with_database(*_: object) -> None:
+        with Database(tmp_path / "db"):
+            raise OSError("the port is in use")
+
+    monkeypatch.setattr("solvent.cli.node.main._run", fail_with_database)
+    done = CliRunner().invoke(solvent, ["node", "--chain", "local", "--base-path", str(tmp_path)])
+    assert "the port is in use" in done.output
     assert load_chain_for("local", tmp_path)["upgrades"] == NEWEST
 
 
