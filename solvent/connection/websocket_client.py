@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import _thread
 import logging
 import socket
+import weakref
 from contextlib import suppress
 from typing import Any
 from urllib.parse import urlsplit
@@ -62,6 +64,10 @@ class WebSocket:
         except _HandshakeFailed as failure:
             raise _explain_handshake(url, failure.__cause__) from None
         self._connection.socket.settimeout(timeout)
+        # The collector can run in any thread, under any lock, even the connection's. So another thread closes it, and
+        # not one of `threading`, whose start takes locks and waits.
+        self._finalizer = weakref.finalize(self, _thread.start_new_thread, self._connection.close_socket, ())
+        self._finalizer.atexit = False
 
     def send(self, text: str) -> None:
         """Send one message."""
@@ -81,6 +87,7 @@ class WebSocket:
 
     def close(self) -> None:
         """Close the connection without waiting for the other side; a thread that waits in `receive` wakes up."""
+        self._finalizer.detach()
         self._connection.close()
 
     def __enter__(self) -> WebSocket:

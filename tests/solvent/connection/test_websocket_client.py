@@ -107,6 +107,24 @@ def test_an_unread_subscription_stops_reading_and_closes_without_a_trace(caplog:
         subscription.next_within(30)
 
 
+@pytest.mark.parametrize("unread", [0, 2 * websocket_client.MAX_UNREAD])
+def test_a_dropped_websocket_closes_even_if_it_is_collected_under_its_own_lock(unread: int) -> None:
+    with listening() as (listener, url), ThreadPoolExecutor(1) as pool:
+        holder: list[WebSocket] = []
+        opening = pool.submit(lambda: holder.append(WebSocket(url, 30.0)))
+        with listener.accept()[0] as link:
+            server = Server(link)
+            server.accept()
+            opening.result()
+            server.send(*[NEWS] * (unread + 1))
+            holder[0].receive(30)
+            connection = holder[0]._connection
+            with connection.protocol_mutex:
+                holder.clear()
+            assert connection.wait_closed(30)
+            assert connection.socket.fileno() == -1
+
+
 @pytest.mark.parametrize(
     ("response", "error", "message"),
     [
