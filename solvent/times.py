@@ -18,14 +18,18 @@ def show_moment(block: int, milliseconds: int | None) -> str:
 
 
 def show_duration(seconds: float) -> str:
-    """Format a duration in the largest unit that fits twice, such as ``90 minutes`` or ``0.4 seconds``."""
-    for unit_seconds, unit in ((DAY, "days"), (HOUR, "hours"), (MINUTE, "minutes"), (1, "seconds")):
-        if seconds >= 2 * unit_seconds:
-            return f"{int(seconds / unit_seconds + 0.5)} {unit}"
-    rounded = round(seconds, 1)
-    return "1 second" if rounded == 1 else f"{rounded:g} seconds"
+    """Format a duration in the largest unit that fits twice, such as ``90 minutes`` or ``2.5 days``.
+
+    It is rounded down, so that a deadline never seems later than it is, and has a decimal below ten units.
+    """
+    units = ((DAY, "days"), (HOUR, "hours"), (MINUTE, "minutes"))
+    unit_seconds, unit = next((pair for pair in units if seconds >= 2 * pair[0]), (1, "seconds"))
+    tenths = int(10 * seconds / unit_seconds)
+    count = f"{tenths / 10:g}" if tenths < 100 else str(tenths // 10)
+    return "1 second" if count == "1" else f"{count} {unit}"
 
 
 def show_estimate(seconds: int) -> str:
     """Format a wait no finer than in minutes, so that a status line does not change with every block."""
-    return f"about {show_duration(max(seconds, 2 * MINUTE))}" if seconds >= 90 else "about a minute"
+    minutes = (seconds + MINUTE // 2) // MINUTE
+    return f"about {show_duration(minutes * MINUTE)}" if minutes >= 2 else "about a minute"

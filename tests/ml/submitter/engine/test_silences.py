@@ -113,7 +113,7 @@ def test_a_node_that_refuses_to_list_silences_is_still_followed() -> None:
         ("replacement", 40, "replaced in about a minute if another is online"),
         ("replacement", 0, "replaced at the chain's next check if another is online"),
         ("no_other", 40_000, "no other solver can take over now, and its deadline is in about 11 hours"),
-        ("deadline", 300_000, "it has until its deadline, in about 3 days"),
+        ("deadline", 300_000, "it has until its deadline, in about 3.4 days"),
     ],
 )
 def test_only_a_replacement_is_called_one(outlook: str, seconds: int, words: str) -> None:
