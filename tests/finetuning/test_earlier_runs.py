@@ -48,7 +48,7 @@ def test_a_run_that_is_read_alike_continues(resumes: bool | None, notebook: Note
 def test_a_run_that_is_read_otherwise_continues_once_it_is_confirmed(
     resumes: bool | None, notebook: Notebook, first_task: str
 ) -> None:
-    with pytest.raises(InvalidRequest, match=f"Nothing was paid: name='{first_task}'"):
+    with pytest.raises(InvalidRequest, match=f"Nothing was paid.* name='{first_task}'"):
         train(notebook, MISREAD, resume_from_checkpoint=resumes)
     assert len(notebook.tasks) == 2
 

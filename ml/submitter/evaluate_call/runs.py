@@ -21,7 +21,7 @@ from solvent.keys import account_of
 from solvent.machine.directories import data_path
 from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, list_runs, locked
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.inputs.equivalence import have_same_shapes
+from solvent.ml.submitter.inputs.equivalence import have_same_shapes, have_same_weights
 from solvent.ml.submitter.launch.cost_cap import describe_excess, explain_fees, quote_maximum
 from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
@@ -29,7 +29,8 @@ from solvent.ml.submitter.run import SINGLE, Run, fit_price_limits
 from solvent.ml.submitter.tasks.private_tasks import describe_readers, resolve_allowlist
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.confirmation import FULL_ASSURANCE, describe_obstacle
-from solvent.ml.submitter.train_call.reuse.stored_tasks import describe_task, is_in_series, read_live_task
+from solvent.ml.submitter.train_call.reuse.question import PaidTask, build_question
+from solvent.ml.submitter.train_call.reuse.stored_tasks import is_in_series, read_live_task
 from solvent.ml.training import compiler_version
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.proof import state_layout
@@ -40,11 +41,7 @@ from solvent.terminal import print_line
 
 PUBLIC = "The rows, their labels and the weights become public."
 PRIVATE = "You choose the workers of a private evaluation, so its score convinces others less."
-OTHER_VERSION = (
-    "a release of Solvent with other defaults or another compiler has paid for {all}, which may or may not be this "
-    "evaluation. Nothing was paid: in `solvent.evaluate` or `solvent task evaluate`, the name 0x{task} returns that "
-    "task's score, of the rows and the output that it chose. A new `name` evaluates again"
-)
+RETURNS_SCORE = "in `solvent.evaluate` or `solvent task evaluate` returns its score, of its own rows and output"
 
 
 @dataclass(frozen=True)
@@ -90,7 +87,10 @@ def _list_own_runs(payment: Payment) -> dict[Path, Journal]:
 
 
 def _list_misread(payment: Payment, bundle: Bundle, base: bytes | None) -> dict[Path, Journal]:
-    """Return the paid runs that another `compiler_version` may have made of an evaluation of the task ``base``."""
+    """Return the paid runs that another `compiler_version` may have made of an evaluation of the same weights.
+
+    :param base: the task whose weights are evaluated; None if they are the ``bundle``'s.
+    """
     misread = {}
     for folder, journal in _list_own_runs(payment).items():
         task_id = journal.latest
@@ -100,9 +100,13 @@ def _list_misread(payment: Payment, bundle: Bundle, base: bytes | None) -> dict[
         if task is None or task.spec.base != (base or b""):
             continue
         earlier_bundle = kept_bundle(task_id)
-        if earlier_bundle is None or have_same_shapes(earlier_bundle, bundle):
+        if earlier_bundle is None or _has_same_model(earlier_bundle, bundle, base):
             misread[folder] = journal
     return misread
+
+
+def _has_same_model(earlier: Bundle, bundle: Bundle, base: bytes | None) -> bool:
+    return have_same_shapes(earlier, bundle) and (base is not None or have_same_weights(earlier, bundle))
 
 
 def require_not_misread(payment: Payment, runs: Sequence[Run], names: Sequence[str]) -> None:
@@ -111,14 +115,13 @@ def require_not_misread(payment: Payment, runs: Sequence[Run], names: Sequence[s
     if new_run is None:
         return
     namesakes = [
-        (journal.latest, journal)
+        PaidTask(journal.latest, journal.name, journal.created)
         for journal in _list_misread(payment, new_run.builder.bundle, new_run.request.start.base).values()
         if journal.latest
         and any(is_in_series(theirs, ours) for theirs in (journal.name, journal.former_name) for ours in names)
     ]
     if namesakes:
-        listed = " and ".join(describe_task(task_id, journal.name, journal.created) for task_id, journal in namesakes)
-        raise InvalidRequest(OTHER_VERSION.format(all=listed, task=namesakes[0][0].hex()))
+        raise InvalidRequest(build_question("evaluation", namesakes, RETURNS_SCORE, new_run.builder.bundle))
 
 
 def find_confirmed_digest(payment: Payment, bundle: Bundle, request: Request, task_id: bytes) -> str:
@@ -131,8 +134,8 @@ def find_confirmed_digest(payment: Payment, bundle: Bundle, request: Request, ta
     if any(run.latest == task_id and run.evaluation_digest == digest for run in _list_own_runs(payment).values()):
         return digest
     raise InvalidRequest(
-        f"task 0x{task_id.hex()} is not a paid evaluation of this model with this `scorer`: give its scorer, or a new "
-        "`name` to evaluate again"
+        f"task 0x{task_id.hex()} is not a paid evaluation of this model with these weights and this `scorer`: give "
+        "those, or a new `name` to evaluate again"
     )
 
 

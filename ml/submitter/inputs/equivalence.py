@@ -13,15 +13,17 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from solvent.ml.exact.executor import Executor
+from solvent.ml.training.bundle import START_FILE, Bundle, hash_weights
+from solvent.ml.training.checkpoints.partial_checkpoints import split_listing
 from solvent.ml.training.job import JobInputs, run_segment
 from solvent.ml.training.local import local_job, programs
+from solvent.ml.training.tensor_files import map_file
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.runtime import codec
 from solvent.runtime.vm.check import check_program, decode_program
 from solvent.runtime.vm.gas import step_time
 
 if TYPE_CHECKING:
-    from solvent.ml.training.bundle import Bundle
     from solvent.runtime.pallets.tasks import TaskSpec
     from solvent.runtime.vm.check import CheckedProgram
     from solvent.runtime.vm.types import TensorType
@@ -34,6 +36,8 @@ SCALAR_TOLERANCE = 1e-5
 """The largest relative difference of two step scalars, such as learning rates, that rounding explains."""
 MAX_OPERATIONS = 50 * 10**9
 """The most scalar operations of a training that is replayed in full, which takes seconds."""
+OPTIMIZER_SETTINGS = {"Optimizer", "Learning rate", "Learning rate, peak of the schedule", "Weight decay"}
+"""The titles of those `Bundle.hyperparameters` that describe the optimizer."""
 
 
 class Verdict(Enum):
@@ -81,6 +85,26 @@ def have_same_shapes(old: Bundle, new: Bundle) -> bool:
     new_types = _read_model_types(new)
     shared = old_types.keys() & new_types.keys()
     return bool(shared) and all(old_types[name].shape == new_types[name].shape for name in shared)
+
+
+def have_same_optimizer(old: Bundle, new: Bundle) -> bool:
+    """Return whether two bundles agree in those of the `OPTIMIZER_SETTINGS` that both have stored."""
+    shared = OPTIMIZER_SETTINGS & old.hyperparameters.keys() & new.hyperparameters.keys()
+    return all(old.hyperparameters[title] == new.hyperparameters[title] for title in shared)
+
+
+def have_same_weights(old: Bundle, new: Bundle) -> bool:
+    """Return whether two bundles upload the same values in each tensor that both have in one dtype and shape."""
+    if old.halves != new.halves:
+        old = old.with_halves({})
+        new = new.with_halves({})
+    try:
+        old_roots = old.start_roots
+    except ArtifactError:  # the large tensors were pruned from the cache, but the start file lists their roots
+        small, large = split_listing(map_file(old.folder / START_FILE))
+        old_roots = hash_weights(small) | {entry.name: entry.root for entry in large}
+    shared = (name for name, _ in old.start_layout.items() & new.start_layout.items() if name in old_roots)
+    return all(old_roots[name] == new.start_roots[name] for name in shared)
 
 
 def _compare_by_running(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:

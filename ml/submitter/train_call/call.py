@@ -55,7 +55,12 @@ from solvent.ml.submitter.train_call.optimizer_state import (
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.reuse.named_seeds import choose_first_seed, choose_later_seed
 from solvent.ml.submitter.train_call.reuse.seeds import find_user_seed, mark_stream
-from solvent.ml.submitter.train_call.reuse.stored_tasks import find_owner_name, list_series
+from solvent.ml.submitter.train_call.reuse.stored_tasks import (
+    find_owner_name,
+    list_loop_calls,
+    list_series,
+    read_fingerprint,
+)
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import (
     UserObjects,
@@ -229,7 +234,9 @@ class TrainingCall(Call):
         with stage("identifying the weights"):
             self.origin = Origin.of(self.payer.client, self.model)
         self.trains_further = self.advances and (self.origin.is_trained or self.has_checkpoint)
-        self.confirmed_loop = self._find_confirmed_loop()
+        if named_task := self._find_named_task():
+            self.payer = replace(self.payer, name=f"0x{named_task.hex()}")
+        self.confirmed_loop = "" if named_task else self._find_confirmed_loop()
         self.own_name = None if self.confirmed_loop or self._shares_name_with_previous_call() else self.payer.name
         start_weights = self.start_digest if self.trains_further else FIRST_CALL
         user_seed = find_user_seed(request, self.own_seed)
@@ -254,6 +261,16 @@ class TrainingCall(Call):
         if self.replaced_seed is not None:
             earlier = "a random seed" if self.script_seed is None else f"the seed {self.script_seed}"
             warn_of_difference(SEED_HOLDS.format(name=self.payer.name, earlier=earlier, ours=self.replaced_seed))
+
+    def _find_named_task(self) -> bytes | None:
+        """Return this call's task, if the user's name is its id or that of a later call's task in its loop."""
+        name = self.payer.name
+        if not self.advances or self.has_checkpoint or not name or not TASK_ID.fullmatch(name):
+            return None
+        calls = list_loop_calls(self.payer.client, bytes.fromhex(name.removeprefix("0x")))
+        if not self.trains_further:
+            return calls[-1] if calls else None
+        return next((task for task in calls if read_fingerprint(task).start_weights == self.start_digest), None)
 
     def _find_confirmed_loop(self) -> str:
         name = self.payer.name

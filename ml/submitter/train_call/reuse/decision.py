@@ -93,9 +93,10 @@ def decide(ours: Fingerprint, is_named: bool, candidates: Sequence[EarlierTask])
     misread = [task for task in with_our_seed if task.may_be_misread]
     if misread:
         return Decision(Rule.OTHER_VERSION, misread)
+    doubtful = [task for task in undecided if task not in same]
+    if doubtful:
+        return Decision(Rule.UNDECIDED, doubtful)
     for task in with_our_seed:
-        if task in undecided and task not in same:
-            return Decision(Rule.UNDECIDED, [task])
         if is_named and task.verdict is Verdict.DIFFERENT:
             return Decision(Rule.NAME_TAKEN, [task])
     for task in candidates:
@@ -141,9 +142,13 @@ def _is_other_model(ours: Fingerprint, task: EarlierTask) -> bool:
     return theirs.stream != ours.stream or task.was_loaded_by_this_process
 
 
-def _rank(ours: Fingerprint, task: EarlierTask) -> tuple[bool, ...]:
-    """Prefer a task that began with the model's weights, then one that is alive, then one with the same draws."""
-    return task.begins_alike, task.is_alive, task.has_same_start, task.fingerprint.seed == ours.seed
+def _rank(ours: Fingerprint, task: EarlierTask) -> tuple[float, ...]:
+    """Prefer a task that began with the model's weights, then one that is alive, then one with the same draws.
+
+    Of equal ones, take the one that was sent or confirmed last: so a confirmation corrects an earlier one.
+    """
+    chosen_at = max(task.note.written, task.fingerprint.confirmed_at)
+    return task.begins_alike, task.is_alive, task.has_same_start, task.fingerprint.seed == ours.seed, chosen_at
 
 
 def _choose_for_match(task: EarlierTask, is_named: bool) -> Rule:

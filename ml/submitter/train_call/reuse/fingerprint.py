@@ -75,9 +75,11 @@ class Fingerprint:
     fresh: str = ""
     """The tensors that have their layer's default initialisation, if the model has frozen ones (`locate_fresh`)."""
     version: int = compiler_version.UNKNOWN
-    """The `compiler_version` that took these digests."""
+    """The `compiler_version` that took these digests; unknown if they may be another training's."""
     is_confirmed: bool = False
     """Whether only the user's word says that the task is this training. Its samples and length may then be others."""
+    confirmed_at: float = 0.0
+    """When the user last gave the task's id as ``name``, in seconds since 1970."""
     may_hash_bytes: bool = False
     """Whether `weights` may be the result of `digest_start_bytes`, as in a migrated fingerprint."""
     is_loop: bool = False

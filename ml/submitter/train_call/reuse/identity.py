@@ -9,7 +9,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from solvent.ml.submitter.accounting.task_names import Note
-from solvent.ml.submitter.inputs.equivalence import Verdict, compare_programs, have_same_shapes, starts_alike
+from solvent.ml.submitter.inputs.equivalence import (
+    Verdict,
+    compare_programs,
+    have_same_optimizer,
+    have_same_shapes,
+    starts_alike,
+)
 from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import SINGLE
@@ -20,7 +26,7 @@ from solvent.ml.submitter.train_call.reuse.fingerprint import (
     Fingerprint,
     digest_compiled,
 )
-from solvent.ml.submitter.train_call.reuse.stored_tasks import decode_spec, read_fingerprint
+from solvent.ml.submitter.train_call.reuse.stored_tasks import decode_spec, read_fingerprint, was_corrected
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.weights.start_weights import describe_weights
 from solvent.runtime.pallets.tasks import TaskSpec
@@ -74,12 +80,17 @@ class TrainingIdentity:
         """
         ours = self.fingerprint
         theirs = read_fingerprint(task_id)
-        if theirs.version == ours.version or not note.spec or not self._has_same_part(decode_spec(note)):
+        if theirs.version == ours.version and not was_corrected(task_id, note):
             return False
-        if theirs.start_weights != ours.start_weights:
+        if not note.spec or not self._has_same_part(decode_spec(note)) or theirs.start_weights != ours.start_weights:
             return False
         earlier_bundle = kept_bundle(task_id)
         return earlier_bundle is None or have_same_shapes(earlier_bundle, self.bundle)
+
+    def has_other_optimizer(self, task_id: bytes) -> bool:
+        """Return whether a task is known to have another optimizer, learning rate or weight decay."""
+        earlier_bundle = kept_bundle(task_id)
+        return earlier_bundle is not None and not have_same_optimizer(earlier_bundle, self.bundle)
 
     def _has_same_part(self, spec: TaskSpec) -> bool:
         """Return whether a task trains the requested part of its schedule, from the requested base if any."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import replace
 
 from solvent.ml.submitter.tasks.task_files import tasks_folder
@@ -10,6 +11,7 @@ from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL, NO_FIN
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.reuse.stored_tasks import is_first_part, read_fingerprint, write_fingerprint
 from solvent.ml.submitter.train_call.user_objects import warn_of_difference
+from solvent.ml.training import compiler_version
 from solvent.terminal import print_line
 
 OTHER_WEIGHTS = "It started from other initial weights; another `name` trains again from the current ones."
@@ -27,6 +29,10 @@ OTHER_SEED = (
 )
 SAME_SEED = "This call gets that task's model. For another one, as in an ensemble, set another seed first."
 AS_COMPILED = "It keeps the program and the batches that it was submitted with, which may differ from today's."
+OTHER_OPTIMIZER = (
+    "This call gets the model of {name!r}, because its id was given, but that task has another optimizer, learning "
+    "rate or weight decay. If the id was wrong, give the right one, or a new `name` to train again."
+)
 RANDOM_SEED = "It was trained with a random seed. A new `name` trains with the script's seed."
 
 
@@ -48,6 +54,8 @@ def reuse_task(requested: RequestedTraining, earlier: EarlierTask, status: str) 
         print_line(AS_COMPILED)
 
     theirs = _update_fingerprint(requested, earlier)
+    if theirs.version != ours.version:
+        warn_of_difference(OTHER_OPTIMIZER.format(name=name))
     if requested.has_adopted_seed:  # of which the call warns
         if not earlier.begins_alike:
             print_line(OTHER_WEIGHTS)
@@ -78,9 +86,14 @@ def _update_fingerprint(requested: RequestedTraining, earlier: EarlierTask) -> F
     has_initial_weights = earlier.has_same_start and earlier.task_id not in requested.held_results
     is_incomplete = not stored.has_derived_seed and stored.seed is None
     start = ours if is_incomplete and has_initial_weights and ours.seed is not None else stored
+    is_confirmed = stored.is_confirmed or earlier.rests_on_confirmation
+    # The user may have given a wrong id. The task's true script must then still be asked, and may confirm it.
+    is_doubtful = is_confirmed and requested.identity.has_other_optimizer(earlier.task_id)
     updated = replace(
         ours,
-        is_confirmed=stored.is_confirmed or earlier.rests_on_confirmation,
+        version=compiler_version.UNKNOWN if is_doubtful else ours.version,
+        is_confirmed=is_confirmed,
+        confirmed_at=time.time() if earlier.is_confirmed else stored.confirmed_at,
         weights=start.weights,
         may_hash_bytes=start.may_hash_bytes,
         fresh=start.fresh,

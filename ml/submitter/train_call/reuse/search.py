@@ -20,8 +20,8 @@ from solvent.ml.submitter.train_call.model_origin import was_loaded_by_this_proc
 from solvent.ml.submitter.train_call.reuse.decision import Decision, EarlierTask, Rule, decide, is_same_training
 from solvent.ml.submitter.train_call.reuse.fingerprint import digest_start_bytes, take_fingerprint
 from solvent.ml.submitter.train_call.reuse.identity import TrainingIdentity
+from solvent.ml.submitter.train_call.reuse.question import PaidTask, build_question
 from solvent.ml.submitter.train_call.reuse.stored_tasks import (
-    describe_task,
     list_later_parts,
     list_series,
     read_fingerprint,
@@ -35,21 +35,18 @@ QUESTIONS = {
         "the earlier run {theirs!r} was this training, from other initial weights: pass name={theirs!r} to load its "
         "result, or a new `name` to train again from the current weights"
     ),
-    Rule.UNDECIDED: (
-        "{theirs!r} has the same data and terms, but another release of Solvent or PyTorch compiled it, so it may or "
-        "may not be this training. Nothing was paid: name='0x{task}' confirms that it is, and a new `name` trains again"
-    ),
-    Rule.OTHER_VERSION: (
-        "a release of Solvent with other defaults or another compiler has paid for {all}, which may or may not be this "
-        "training. Nothing was paid: name='0x{task}' takes that task's model as that release trained it, also for the "
-        "later calls of a loop, and pays only for parts that are left. A new `name` trains again"
-    ),
     Rule.NAME_TAKEN: (
         "`name` {ours!r} belongs to another training, task 0x{task}: model, data, steps, seed or terms differ. Give "
         "this one another name"
     ),
 }
-"""The message of each rule that asks."""
+"""The message of each rule that asks, except for the `DOUBTS`."""
+DOUBTS = (Rule.UNDECIDED, Rule.OTHER_VERSION)
+"""The rules that ask which task, if any, is this training."""
+TAKES_MODEL = (
+    "takes its model as it was trained, also for the other calls of a loop, and pays only for parts that are left"
+)
+WRONG_ID = ". If that id was confirmed for another call by mistake, first repeat that call with its own id"
 OWN_DRAWS = ". If the script draws or splits its data at random, set the seed {seed} to resume that training instead"
 
 
@@ -122,10 +119,9 @@ class RequestedTraining:
         """
         ours = self.identity.fingerprint
         candidates = list(self._list_candidates())
-        misread = [task for task in candidates if task.may_be_misread]
-        if self.is_confirmed_loop and len(misread) == 1:  # nothing else has started from this call's weights
-            candidates.remove(misread[0])
-            candidates.append(self._compare_start(misread[0]._replace(is_confirmed=True)))
+        if self.is_confirmed_loop and (next_task := self._find_next_in_loop(candidates)):
+            candidates.remove(next_task)
+            candidates.append(self._compare_start(next_task._replace(is_confirmed=True)))
         decision = decide(ours, self.is_named, candidates)
         if decision.rule.action == "try both":
             candidates = [self._replay(task) if task in decision.tasks else task for task in candidates]
@@ -140,16 +136,27 @@ class RequestedTraining:
 
     def raise_question(self, decision: Decision) -> None:
         """Raise `InvalidRequest` if the decision is to ask the user."""
+        if decision.rule in DOUBTS:
+            paid = [PaidTask(task.task_id, task.note.name, task.note.written) for task in decision.tasks]
+            raise InvalidRequest(build_question("training", paid, TAKES_MODEL, self.identity.bundle))
         if decision.rule.action == "ask":
             task = decision.tasks[0]
             question = QUESTIONS[decision.rule]
             seed = task.fingerprint.seed
             if decision.rule is Rule.NAME_TAKEN and self.has_adopted_seed and seed is not None:
                 question += OWN_DRAWS.format(seed=seed)
-            listed = " and ".join(describe_task(one.task_id, one.note.name, one.note.written) for one in decision.tasks)
-            raise InvalidRequest(
-                question.format(ours=self.name, theirs=task.note.name, task=task.task_id.hex(), all=listed)
-            )
+            if decision.rule is Rule.NAME_TAKEN and task.is_confirmed and task.fingerprint.is_confirmed:
+                question += WRONG_ID
+            raise InvalidRequest(question.format(ours=self.name, theirs=task.note.name, task=task.task_id.hex()))
+
+    def _find_next_in_loop(self, candidates: Sequence[EarlierTask]) -> EarlierTask | None:
+        """Return the task that an earlier call's id confirms too: the only one that began from this call's weights."""
+        possible = [
+            task for task in candidates if task.may_be_misread or is_same_training(self.identity.fingerprint, task)
+        ]
+        if len(possible) != 1 or not possible[0].may_be_misread:
+            return None
+        return None if self.identity.has_other_optimizer(possible[0].task_id) else possible[0]
 
     def _list_candidates(self) -> Iterator[EarlierTask]:
         """Yield the tasks that may be this training; if the user gave a name, all that it names and no other."""

@@ -6,15 +6,15 @@ A task's note and fingerprint are written before it is sent, so they also show t
 from __future__ import annotations
 
 import re
-import time
 from dataclasses import asdict, replace
+from operator import attrgetter
 from pathlib import Path
 
 from solvent.client import Client
 from solvent.ml.submitter import migrations
 from solvent.ml.submitter.accounting.task_names import Note, list_former_names, read_notes, read_record
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, SINGLE_TASK, Fingerprint
+from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL, NO_FINGERPRINT, SINGLE_TASK, Fingerprint
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec
@@ -23,6 +23,8 @@ FINGERPRINT_FILE = "fingerprint.json"
 """The file next to a task's note. To change its keys, add a step to `migrations.FINGERPRINT`."""
 LOST = ("failed", "cancelled", "expired")
 """Statuses of tasks that must be submitted again."""
+CALL = attrgetter("compiled", "origin", "stops", "seed")
+"""The fields of a fingerprint that a repeated call shares."""
 
 
 def read_fingerprint(task_id: bytes) -> Fingerprint:
@@ -84,9 +86,30 @@ def read_live_task(client: Client, task_id: bytes) -> Task | None:
     return None if task is None or task.status in LOST else task
 
 
-def describe_task(task_id: bytes, name: str, sent: float) -> str:
-    """Describe a task for a user who has to recognise it. It was ``sent`` so many seconds after 1970."""
-    return f"{name!r} (task 0x{task_id.hex()} of {time.strftime('%Y-%m-%d %H:%M', time.localtime(sent))})"
+def was_corrected(task_id: bytes, note: Note) -> bool:
+    """Return whether the call for which the user confirmed a task has since got another task's id."""
+    confirmed = read_fingerprint(task_id)
+    if not confirmed.is_confirmed:
+        return False
+    for other_id, other_note in read_notes():
+        other = read_fingerprint(other_id)
+        is_same_call = other_note.chain == note.chain and CALL(other) == CALL(confirmed)
+        if is_same_call and other.confirmed_at > confirmed.confirmed_at:
+            return True
+    return False
+
+
+def list_loop_calls(client: Client, task_id: bytes) -> list[bytes]:
+    """Return the first task of a task's own call, and of each call of its loop that led to it, the latest first."""
+    later_parts = list_later_parts(client)
+    calls = []
+    while task_id and (task := read_live_task(client, task_id)):
+        if task_id not in later_parts:
+            calls.append(task_id)
+            if read_fingerprint(task_id).origin == FIRST_CALL:
+                break
+        task_id = task.spec.base
+    return calls
 
 
 def decode_spec(note: Note) -> TaskSpec:

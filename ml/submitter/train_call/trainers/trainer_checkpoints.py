@@ -33,7 +33,8 @@ from solvent.ml.submitter.train_call.optimizer_state import (
     without_state,
 )
 from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, Fingerprint, take_fingerprint
-from solvent.ml.submitter.train_call.reuse.stored_tasks import describe_task, read_fingerprint, read_live_task
+from solvent.ml.submitter.train_call.reuse.question import PaidTask, build_question
+from solvent.ml.submitter.train_call.reuse.stored_tasks import read_fingerprint, read_live_task
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.ml.training import compiler_version
 from solvent.runtime.errors import SolventError
@@ -43,11 +44,6 @@ SCRIPT = "script"
 """The journal key of the digests of the script, in a run that began at a checkpoint."""
 SCRIPT_SEED = "script_seed"
 """The journal key of the seed under which that script was recorded."""
-OTHER_VERSION = (
-    "the checkpoint is from {run}, which a release of Solvent with other defaults or another compiler began, so this "
-    "script may or may not be that training. Nothing was paid: name='0x{task}' continues that run as it was compiled, "
-    "and a new `name` starts another from the checkpoint"
-)
 
 
 @dataclass(frozen=True)
@@ -148,11 +144,13 @@ class InterruptedRuns:
     @property
     def question(self) -> str:
         """What to ask before a new run is paid, if `resume` has found none; empty if there is no doubt."""
-        for candidate in self._candidates:
-            if candidate.has_other_version:
-                run = describe_task(candidate.first_task, candidate.journal.name, candidate.journal.created)
-                return OTHER_VERSION.format(run=run, task=candidate.first_task.hex())
-        return ""
+        paid = dict.fromkeys(
+            PaidTask(candidate.first_task, candidate.journal.name, candidate.journal.created)
+            for candidate in self._candidates
+            if candidate.has_other_version
+        )
+        outcome = "continues its run from the checkpoint, as it was compiled"
+        return build_question("training", list(paid), outcome) if paid else ""
 
     @property
     def extras(self) -> dict[str, str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import runpy
+import shutil
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -20,6 +21,7 @@ from solvent.certificates import InvalidCertificate, verify_folder
 from solvent.certificates.scores import name_statement, prove_score
 from solvent.ml.capture.evaluation.config import CannotEvaluate
 from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.training.weights.weight_cache import cache_folder
 from solvent.runtime.errors import SolventError
 from tests.solvent.certificates.verifying import verify
 from tests.support.evaluations import terms_of
@@ -64,7 +66,7 @@ def test_an_evaluation_of_another_version_is_found_or_asked_about(
     misread = evaluate(11)
     raise_compiler_version(monkeypatch)
     assert evaluate(8).task == unchanged.task
-    with pytest.raises(InvalidRequest, match=f"the name 0x{misread.task.hex()} returns") as question:
+    with pytest.raises(InvalidRequest, match=f"11 rows.*\n.*12 rows.*\n.*name='0x{misread.task.hex()}'") as question:
         evaluate(12)
     assert unchanged.task.hex() not in str(question.value)
     confirmed = evaluate(12, name=f"0x{misread.task.hex()}")
@@ -75,6 +77,31 @@ def test_an_evaluation_of_another_version_is_found_or_asked_about(
 
     assert evaluate(12, name="again").task == evaluate(12).task != misread.task
     assert len(notebook.tasks) == 3
+
+
+@pytest.mark.parametrize("is_pruned", [pytest.param(False, marks=pytest.mark.thorough), True])
+def test_an_evaluation_of_other_weights_is_neither_asked_about_nor_confirmed(
+    is_pruned: bool, notebook: Notebook, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def evaluate(rows: int, **options: str) -> solvent.Evaluation:
+        return solvent.evaluate(model, (features[:rows], labels[:rows]), **options, **terms_of(notebook))
+
+    torch.manual_seed(0)
+    model = nn.Linear(128, 128)  # the weight is large enough for the cache, and the bias is not
+    features = torch.randn(12, 128)
+    labels = torch.arange(12)
+    paid = evaluate(11).task
+    raise_compiler_version(monkeypatch)
+    if is_pruned:
+        shutil.rmtree(cache_folder())
+    for tensor in (model.weight, model.bias):
+        tensor.data.neg_()
+        with pytest.raises(InvalidRequest, match="with these weights"):
+            evaluate(12, name=f"0x{paid.hex()}")
+        tensor.data.neg_()
+    assert evaluate(12, name=f"0x{paid.hex()}").task == paid
+    model.weight.data.neg_()
+    assert evaluate(12).task != paid
 
 
 @pytest.mark.thorough(except_cases=["True"])

@@ -12,7 +12,7 @@ from solvent.ml.submitter.accounting.task_names import Note
 from solvent.ml.submitter.inputs.equivalence import Verdict
 from solvent.ml.submitter.train_call.reuse.decision import EarlierTask, Rule, decide
 from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT
-from solvent.ml.submitter.train_call.reuse.search import QUESTIONS
+from solvent.ml.submitter.train_call.reuse.search import DOUBTS, QUESTIONS
 from solvent.ml.submitter.train_call.reuse.seeds import NOTHING_DRAWN
 from tests.support.sealed import ROOT
 
@@ -61,4 +61,4 @@ def test_the_manual_has_a_row_for_each_rule_and_no_other() -> None:
     _, *rows = re.findall(r"^\| (.+) \| (.+) \|$", section, re.MULTILINE)
     assert rows == [(rule.condition, rule.action) for rule in Rule]
     assert {rule for rule, *_ in CASES.values()} == set(Rule)
-    assert QUESTIONS.keys() == {rule for rule in Rule if rule.action == "ask"}
+    assert {*QUESTIONS, *DOUBTS} == {rule for rule in Rule if rule.action == "ask"}

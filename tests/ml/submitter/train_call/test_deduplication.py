@@ -217,7 +217,7 @@ def test_an_ambiguous_call_is_not_paid_until_the_user_decides(
     if is_long:
         monkeypatch.setattr(equivalence, "MAX_OPERATIONS", 0)
     (change_compiler if is_long else round_otherwise)(monkeypatch)
-    with pytest.raises(InvalidRequest, match=f"Nothing was paid: name='0x{first.hex()}' takes"):
+    with pytest.raises(InvalidRequest, match=f"Nothing was paid.* name='0x{first.hex()}' takes"):
         submit()
     assert submit(name=f"0x{first.hex()}") == first == submit()
     assert len(list_task_ids(payer)) == count

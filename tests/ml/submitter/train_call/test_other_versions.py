@@ -65,7 +65,7 @@ def test_a_call_that_differs_asks_and_the_id_returns_the_paid_weights(
         shutil.rmtree(data_path("runs"))
     else:
         raise_compiler_version(monkeypatch)
-    with pytest.raises(InvalidRequest, match=f"Nothing was paid: name='{task}' takes"):
+    with pytest.raises(InvalidRequest, match=f"Nothing was paid.* name='{task}' takes"):
         train(notebook, RECORDED, name=name)
     assert train(notebook, RECORDED, name=task) == train(notebook, RECORDED, name=name) == paid
     assert len(notebook.tasks) == 1
@@ -81,11 +81,12 @@ def test_only_an_unrecognised_task_with_the_name_and_the_shapes_is_asked_about(
     raise_compiler_version(monkeypatch)
 
     train(notebook, SHUFFLED, classes=3)
-    with pytest.raises(InvalidRequest, match=f"'Linear-2' .task {second} .* and 'Linear' .task {first} "):
+    with pytest.raises(InvalidRequest, match=f"'Linear-2', task {second} .*\n- 'Linear', task {first} "):
         train(notebook, SHUFFLED, 0.4)
+    train(notebook, SHUFFLED, 0.5, name="new")
     assert [train(notebook, SHUFFLED, rate) for rate in (0.1, 0.2)] == paid
     train(notebook, SHUFFLED, 0.4)
-    assert len(notebook.tasks) == 5
+    assert len(notebook.tasks) == 6
 
 
 @pytest.mark.thorough(except_cases=["None"])
@@ -103,6 +104,77 @@ def test_the_first_id_confirms_a_half_paid_loop_which_then_trains_further(
     assert len(notebook.tasks) == 2
     assert train(notebook, RECORDED, calls=3, name=first) == train(notebook, RECORDED, calls=3, name=name)
     assert len(notebook.tasks) == 3
+
+
+def test_several_tasks_are_told_apart_and_a_confirmation_corrects_an_earlier_one(
+    notebook: Notebook, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    slow, fast = (train(notebook, SHUFFLED, rate) for rate in (0.1, 0.5))
+    slow_id, fast_id = list_ids(notebook)
+    raise_compiler_version(monkeypatch)
+    listed = f"{fast_id} .*rate 0.5,.*\n.*{slow_id} .*rate 0.1,.*\nThis call has .*rate 0.1,"
+    with pytest.raises(InvalidRequest, match=listed) as question:
+        train(notebook, RECORDED, 0.1)
+    assert "name='0x" not in str(question.value)
+
+    with pytest.warns(UserWarning, match="has another optimizer, learning rate"):
+        assert train(notebook, RECORDED, 0.1, name=fast_id) == fast
+    with pytest.raises(InvalidRequest, match=listed.partition("This")[0]):
+        train(notebook, RECORDED, 0.5)
+    assert train(notebook, RECORDED, 0.1, name=slow_id) == train(notebook, RECORDED, 0.1) == slow
+    assert train(notebook, RECORDED, 0.5, name=fast_id) == train(notebook, RECORDED, 0.5) == fast
+    assert len(notebook.tasks) == 2
+
+
+def test_a_confirmed_id_fits_no_other_call_until_it_is_corrected(
+    notebook: Notebook, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    short, long = (train(notebook, SHUFFLED, epochs=epochs) for epochs in (1, 2))
+    short_id, long_id = list_ids(notebook)
+    raise_compiler_version(monkeypatch)
+    train(notebook, RECORDED, epochs=1, name=long_id)
+    with pytest.raises(InvalidRequest, match="belongs to another training"):
+        train(notebook, RECORDED, epochs=2, name=long_id)
+    assert train(notebook, RECORDED, epochs=1, name=short_id) == train(notebook, RECORDED, epochs=1) == short
+    assert train(notebook, RECORDED, epochs=2, name=long_id) == long
+    assert len(notebook.tasks) == 2
+
+
+def test_the_id_of_a_later_call_confirms_its_loop(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
+    def train_loop(later_data: Any, later_epochs: int, **keywords: Any) -> str:
+        torch.manual_seed(0)
+        model = nn.Linear(4, 2)
+        optimizer = optim.Adam(model.parameters(), 0.1)
+        keywords |= {"batch_size": 4, "compare": False, "advance": True} | notebook.terms
+        for data, epochs in ((SHUFFLED, 2), (later_data, later_epochs)):
+            solvent.train(model, nn.CrossEntropyLoss(), optimizer, data, epochs=epochs, **keywords)
+        return digest_weights(model)
+
+    paid = train_loop(SHUFFLED, 1)
+    train_loop(SHUFFLED, 2)
+    _, short, long = list_ids(notebook)
+    raise_compiler_version(monkeypatch)
+    with pytest.raises(InvalidRequest, match=f"{long} .*\n.*{short} "):
+        train_loop(RECORDED, 1)
+    assert train_loop(RECORDED, 1, name=short) == train_loop(RECORDED, 1) == paid
+    assert len(notebook.tasks) == 3
+
+
+@pytest.mark.thorough
+def test_an_id_does_not_confirm_a_later_call_with_another_learning_rate(
+    notebook: Notebook, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    train(notebook, SHUFFLED, calls=2)
+    first, second = list_ids(notebook)
+    raise_compiler_version(monkeypatch)
+    torch.manual_seed(0)
+    model = nn.Linear(4, 2)
+    optimizer = optim.Adam(model.parameters(), 0.1)
+    keywords = {"epochs": 2, "compare": False, "advance": True, "name": first} | notebook.terms
+    solvent.train(model, nn.CrossEntropyLoss(), optimizer, RECORDED, **keywords)
+    optimizer.param_groups[0]["lr"] = 0.01
+    with pytest.raises(InvalidRequest, match=f"name='{second}' takes"):
+        solvent.train(model, nn.CrossEntropyLoss(), optimizer, RECORDED, **keywords)
 
 
 def test_an_unfinished_schedule_resumes_or_needs_a_first_step(
