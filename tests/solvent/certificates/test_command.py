@@ -21,6 +21,8 @@ from solvent.client import Client
 from solvent.errors import NodeUnreachable
 from solvent.ml.submitter.outputs.task_verify import verify_task
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, START_FILE
+from solvent.ml.training.environment import Environment
+from solvent.ml.training.saved_models.input_files import write_environment
 from solvent.ml.training.tensor_files import write_tensors
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import proofs
@@ -132,6 +134,9 @@ def test_another_compiler_cannot_be_confirmed_and_other_learning_rates_are_refus
     assert "describes another training" in verify(dev.site, dev.original, "--task", tmp_path)["error"]
 
     without_table = shutil.copytree(dev.original, tmp_path / "download", ignore=shutil.ignore_patterns("*.bin"))
+    doubted = verify(dev.site, without_table, "--task", tmp_path)
+    assert list_standings(doubted)["training"] == "publisher", "the folder does not name its compiler"
+    write_environment(without_table, dev.task, Environment.of_process(1))
     refused = verify(dev.site, without_table, "--task", tmp_path)
     assert "has other learning rates" in refused["error"]
     assert list_standings(refused)["training"] == "false"

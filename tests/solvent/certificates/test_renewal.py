@@ -30,6 +30,7 @@ from solvent.runtime.pallets.proofs.storage import REPLACED
 from tests.solvent.certificates.chains import forge_block, read_evidence, start_development, without_old_blocks
 from tests.solvent.certificates.conftest import Settled, settle
 from tests.support.chain import account
+from tests.support.first_runtimes import omit_later_calls
 
 pytestmark = pytest.mark.extended
 Read = Callable[[Any], Any]
@@ -54,7 +55,9 @@ def pruned(tmp_path_factory: pytest.TempPathFactory) -> Settled:
 @pytest.fixture(scope="module")
 def unhashed(tmp_path_factory: pytest.TempPathFactory) -> Settled:
     """Runtime version 2 keeps no hash of what it prunes."""
-    return settle_and_prune(tmp_path_factory.mktemp("unhashed"), 2)
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        omit_later_calls(monkeypatch)
+        return settle_and_prune(tmp_path_factory.mktemp("unhashed"), 2)
 
 
 def invent_board(read: Read, **changes: Any) -> Any:
