@@ -13,7 +13,7 @@ from click import option
 
 from solvent.cli.commands import Command
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import fail, print_json, show_amount
+from solvent.cli.output import fail, format_amount, print_json
 from solvent.cli.paths import UserPath
 from solvent.cli.prompts import confirm
 from solvent.cli.suri import read_secret
@@ -88,10 +88,10 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
         with_requested_weights,
     )
 
-    def confirm_price(maximum: int) -> None:
+    def confirm_price(limit: int) -> None:
         if as_json or options["yes"]:
             return
-        if not confirm(f"Spend up to {show_amount(maximum, 'up')}?", "--yes submits without asking"):
+        if not confirm(f"Spend up to {format_amount(limit)}?", "--yes submits without asking"):
             fail("nothing was submitted")
 
     secret_key = read_secret(options["suri"])

@@ -14,6 +14,7 @@ from solvent.cli.output import AMOUNT
 from solvent.cli.suri import read_secret, signer_option
 from solvent.cli.task.options import JSON, OUTPUT_FILE, in_options
 from solvent.cli.task.run_steps import follow_run, require_writable, show_resumed
+from solvent.ml.submitter.request import to_solv
 from solvent.ml.submitter.run import Run
 
 
@@ -38,8 +39,7 @@ def resume(name: str, suri: str | None, budget: int | None, out: Path | None, ur
     require_writable(out)
     with run.client:
         if budget is not None:
-            with run.editing() as journal:
-                journal.limit = budget
+            run.set_budget(to_solv(budget))
         run.retry()
         show_resumed(run, as_json)
         follow_run(run, out, as_json, suri)

@@ -15,8 +15,10 @@ from solvent.cli.prompts import confirm
 from solvent.cli.task.options import name_options
 from solvent.cli.task.plans import Curves, show_quote, show_readers, show_result
 from solvent.cli.task.report import show_maximum
+from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.events import Display, RoundFinished, RunFinished, TaskProgress, TaskReplaced
-from solvent.ml.submitter.launch.cost_cap import choose_limit, describe_excess, fit_quote
+from solvent.ml.submitter.launch.cost_cap import choose_limit, describe_excess, fit_quote, suggest_budget
+from solvent.ml.submitter.request import to_solv
 from solvent.ml.submitter.retry import Waiting, log
 from solvent.ml.submitter.run import Run
 from solvent.runtime.errors import SolventError
@@ -28,12 +30,12 @@ def require_writable(out: Path) -> None:
 
 
 def confirm_payment(most: int, limit: int, is_confirmed: bool, fees: int = 0) -> None:
-    """Exit unless the user agrees to pay up to ``most`` nano-SOLV, for a run that starts with this ``limit``."""
+    """Exit unless the user agrees to a run that is quoted at ``most`` nano-SOLV, and starts with this ``limit``."""
     show_maximum(most, fees)
     excess = describe_excess(most, limit)
     if excess:
         say(excess)
-    if not is_confirmed and not confirm(f"Spend up to {show_amount(most, 'up')}?", "--yes submits without asking"):
+    if not is_confirmed and not confirm(f"Spend up to {format_amount(limit)}?", "--yes submits without asking"):
         fail("nothing was submitted")
 
 
@@ -98,6 +100,8 @@ def explaining_resume(run: Run, suri: str | None) -> Iterator[None]:
         if not run.journal.entries:  # nothing was sent, so there is nothing to resume
             shutil.rmtree(run.folder)
             raise
+        if isinstance(error, BudgetExceeded):
+            resume += f" --budget {to_solv(suggest_budget(run))}"
         fail(name_options(error), "Resume with:", resume)
 
 

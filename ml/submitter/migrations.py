@@ -82,9 +82,6 @@ def _migrate_journal_to_1(journal: Stored) -> None:
     name, values = journal["plan"]
     journal["plan"] = [PLAN_NAMES.get(name, name), values]
 
-    # `limit` and `max_fee` left fees uncapped. The same amount now covers them too, so a run may stop and ask for more.
-    journal.pop("covers_fees", None)
-
     for entry in journal["entries"]:
         # 0.4.0 did not record whether or when a task was sent, which later releases stored as -1. None meant unsent.
         sent_at = entry.get("sent_at", -1)

@@ -46,6 +46,11 @@ def parse_solv(amount: float | str, argument: str) -> int:
         raise InvalidRequest(f"`{argument}` is {amount!r}; it must be an amount in SOLV, such as 2.5") from None
 
 
+def to_solv(amount: int) -> str:
+    """Return an amount in nano-SOLV as the digits that `parse_solv` and ``--budget`` read."""
+    return f"{Decimal(amount) / TOKEN:f}"
+
+
 @dataclass(frozen=True)
 class Request:
     """The terms of a task. A field that is None gets a default that suits the task. Raises `InvalidRequest`."""

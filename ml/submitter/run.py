@@ -154,8 +154,8 @@ class Run:
         self.folder = folder
         self.journal = journal
         self.request = read_request(journal)
-        self.builder = make_builder(read_plan(journal), client, folder, self.request, compile_for)
-        self.builder.is_proxy = isinstance(seed, ProxySeed)
+        is_proxy = isinstance(seed, ProxySeed)
+        self.builder = make_builder(read_plan(journal), client, folder, self.request, compile_for, is_proxy=is_proxy)
         # A builder may fill in the plan's defaults, such as the number of rounds. A resumed run must use the same.
         self.plan = self.builder.plan
         journal.plan = describe_plan(self.plan)
@@ -276,8 +276,10 @@ class Run:
     def replan(self, plan: Plan, request: Request) -> None:
         """Before `start`, divide the same compiled training in another way, or on other terms."""
         bundles = iter(self.builder.bundles.values())
-        self.builder = make_builder(plan, self.client, self.folder, request, lambda *_: next(bundles))
-        self.builder.is_proxy = isinstance(self._secret_key, ProxySeed)
+        is_proxy = self.builder.is_proxy
+        self.builder = make_builder(
+            plan, self.client, self.folder, request, lambda *_: next(bundles), is_proxy=is_proxy
+        )
         self.plan = self.builder.plan
         self.journal.plan = describe_plan(self.plan)
         self._set_request(request)
@@ -530,6 +532,7 @@ class Run:
         """
         with self.editing() as journal:
             journal.limit = parse_solv(budget, "budget")
+            journal.covers_fees = True
 
     def retry(self) -> None:
         """Mark the current round's failed, expired, cancelled or pruned tasks for resubmission. Raises `RunBusy`.

@@ -160,7 +160,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param validation: held-out samples that score the model, in any form that ``data`` may have.
     :param metrics: functions of (outputs, targets) by name, evaluated on the held-out samples at the end.
     :param budget: the most that the whole call may take from the account, in SOLV: tasks, transaction fees and holders'
-        pay. Without it, you are asked to confirm the price, which then is the budget.
+        pay. Without it, you are asked to confirm the price and a budget with a reserve.
     :param name: the task's name, which is public on chain. Sometimes Solvent cannot tell whether an earlier task is the
         same training as this call. If you know that they are the same, pass that task's id (``0x...``) as ``name``.
     :param account: a `Submitter`, or the secret of the paying account or of its proxy; optional on a development

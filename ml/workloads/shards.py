@@ -214,7 +214,9 @@ class ShardBuilder(Builder):
 
 
 @make_builder.register
-def _make_builder(plan: Shards, client: Client, folder: Path, request: Request, compile_for: Compile) -> Builder:
+def _make_builder(
+    plan: Shards, client: Client, folder: Path, request: Request, compile_for: Compile, *, is_proxy: bool = False
+) -> Builder:
     if request.start != FRESH:
         raise InvalidRequest(
             "shards start from the file's weights; `continues` can only resume an earlier run in shards"
@@ -223,4 +225,4 @@ def _make_builder(plan: Shards, client: Client, folder: Path, request: Request, 
         lambda to, count: compile_for(to, count, ()), folder, plan.count, plan.rounds, plan.merging
     )
     plan = replace(plan, rounds=course.scheme.rounds, merging=MOMENTUM if course.scheme.momentum else MEAN)
-    return ShardBuilder(plan, client, folder, request, {"": course.whole}, course)
+    return ShardBuilder(plan, client, folder, request, {"": course.whole}, course, is_proxy=is_proxy)

@@ -6,7 +6,7 @@ A crash can therefore leave the journal with more than was paid, but never with 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client, Outcome
@@ -34,6 +34,7 @@ from solvent.runtime.releases.versions import as_of
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 if TYPE_CHECKING:
+    from solvent.ml.submitter.pricing.offer import Offer
     from solvent.ml.training.bundle import Bundle
 
 FEE_RISE_DIVISOR = 8
@@ -74,8 +75,11 @@ class Budget:
         :param refund: a part of an escrow that is counted, but certain to come back.
         """
         journal = self._journal
-        committed = journal.fees + sum(entry.max_cost for entry in journal.entries if not entry.is_adopted)
-        cost = escrow + fees - refund
+        committed = sum(entry.max_cost for entry in journal.entries if not entry.is_adopted)
+        cost = escrow - refund
+        if journal.covers_fees:
+            committed += journal.fees
+            cost += fees
         remaining = max(journal.limit - committed, 0)
         if cost > remaining:
             raise BudgetExceeded(
@@ -180,7 +184,6 @@ def has_calls_in_mempool(client: Client, signer: bytes) -> bool:
 def price_demand(client: Client, task_id: bytes) -> int:
     """Return the most that its submitter pays for a task's final state, if that is delivered on its demand."""
     task = client.read(tasks.TASKS, task_id)
-    network = client.read(system.PARAMETERS)
     program = check_bytes(client.read(tasks.PROGRAMS, task.spec.program))
     is_private = bool(client.read(groups.READERS, task_id))
     size = sum(sealed_sizes(program)) if is_private else state_bytes(program)
@@ -188,11 +191,16 @@ def price_demand(client: Client, task_id: bytes) -> int:
     if frozen is not None:
         size -= sum(kind.bytes for (_, _, kind), root in zip(program.state, frozen, strict=True) if root)
 
+    demand = disputes.DemandState(task_id, tasks.segment_count(task.spec), b"")
+    return _price_delivery(client, task, size) + _price_answer(client, demand)
+
+
+def _price_delivery(client: Client, task: tasks.Task, size: int) -> int:
+    """Return what the solver and the holders get for a final state of ``size`` bytes."""
+    network = client.read(system.PARAMETERS)
     holders_pay = blobs.pot_for(network.blobs, size)
     version = max(client.read(system.RUNTIME_VERSION), DEMANDS_VERSION)  # models are fetched on any runtime
-    delivery_price = as_of(version, disputes.compute_delivery_price)(network, task, holders_pay)
-    demand = disputes.DemandState(task_id, tasks.segment_count(task.spec), b"")
-    return holders_pay + delivery_price + _price_answer(client, demand)
+    return holders_pay + as_of(version, disputes.compute_delivery_price)(network, task, holders_pay)
 
 
 def _price_answer(client: Client, call: disputes.DemandState | blobs.ChallengeChunk) -> int:
@@ -253,6 +261,15 @@ def estimate_fees(  # noqa: PLR0913 - all that decides the fees
         size = bundle.data_file.stat().st_size // shards + len(bundle.scalars) + sum(start_sizes)
         holders_pay = blobs.pot_for(network.blobs, sealed_size(size + training.tensor_files.HEADER_ALLOWANCE))
     return _price_calls(client, calls, is_proxy) + holders_pay
+
+
+def estimate_demand(client: Client, offer: Offer) -> int:
+    """Return the most that a demand for the model of an offer's task costs, besides its own and its answer's fee."""
+    from solvent.ml.workers.admission.demand_costs import compute_receipt_fees  # the workers are slow to import
+
+    size = sum(sealed_sizes(check_bytes(offer.bundle.record.train)))
+    task = cast(tasks.Task, offer)  # the price depends only on the estimate
+    return _price_delivery(client, task, size) + _allow_for_rise(compute_receipt_fees(client))
 
 
 def estimate_naming_fee(client: Client, is_proxy: bool) -> int:

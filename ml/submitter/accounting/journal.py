@@ -140,6 +140,8 @@ class Journal:
     """The part of the schedule to train, if the run began by adopting a task."""
     limit: int = 0
     """The budget, which caps all that the run takes from the account."""
+    covers_fees: bool = True
+    """False only in a migrated journal whose user has capped the tasks alone, until it gets a budget."""
     fees: int = 0
     """Transaction fees and holders' pay so far, with each of the `pending` calls at its maximum."""
     pending: list[PendingCall] = field(default_factory=list)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property, singledispatch
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -58,10 +58,10 @@ class Builder:
     request: Request
     bundles: Mapping[str, Bundle]
     """The compiled bundles, by variant."""
+    is_proxy: bool = field(default=False, kw_only=True)
+    """Whether a proxy key signs the run's calls, which makes each more expensive."""
 
     def __post_init__(self) -> None:
-        self.is_proxy = False
-        """Whether a proxy key signs the run's calls, which makes each more expensive."""
         self._ends: dict[bytes, Base] = {}
         """The final states that are in memory, by root."""
         self._first_offers: dict[Job, Offer] = {}
@@ -241,7 +241,9 @@ class Builder:
 
 
 @singledispatch
-def make_builder(plan: Plan, client: Client, folder: Path, request: Request, compile_for: Compile) -> Builder:
+def make_builder(
+    plan: Plan, client: Client, folder: Path, request: Request, compile_for: Compile, *, is_proxy: bool = False
+) -> Builder:
     """Compile what a plan needs into a run's folder. Raises `InvalidRequest` if two variants are the same training."""
     bundles = {}
     for index, (variant, overrides) in enumerate(plan.variants.items()):
@@ -256,7 +258,7 @@ def make_builder(plan: Plan, client: Client, folder: Path, request: Request, com
                 f"{first} and {second} are the same training: the file does not use that setting, or an option "
                 "overrides it. For example, LEARNING_RATES overrides lr: compute it from a constant, and set that"
             )
-    return Builder(plan, client, folder, request, bundles)
+    return Builder(plan, client, folder, request, bundles, is_proxy=is_proxy)
 
 
 def _is_same_training(first: Bundle, second: Bundle) -> bool:

@@ -163,5 +163,8 @@ def _weigh_trace(call: proofs.TraceStart) -> int:
 
 
 @make_builder.register
-def _make_builder(plan: InterimStops, client: Client, folder: Path, request: Request, compile_for: Compile) -> Builder:
-    return InterimBuilder(plan, client, folder, request, {ONLY_VARIANT: compile_for(folder / "model-0", 1, ())})
+def _make_builder(
+    plan: InterimStops, client: Client, folder: Path, request: Request, compile_for: Compile, *, is_proxy: bool = False
+) -> Builder:
+    bundles = {ONLY_VARIANT: compile_for(folder / "model-0", 1, ())}
+    return InterimBuilder(plan, client, folder, request, bundles, is_proxy=is_proxy)

@@ -22,9 +22,16 @@ from solvent.machine.directories import data_path
 from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, list_runs, locked
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.inputs.equivalence import have_same_shapes, have_same_weights
-from solvent.ml.submitter.launch.cost_cap import describe_excess, explain_fees, quote_maximum
+from solvent.ml.submitter.launch.cost_cap import (
+    count_spent,
+    describe_excess,
+    estimate_reserve,
+    explain_fees,
+    quote_maximum,
+    round_budget,
+)
 from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
-from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
+from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, to_solv
 from solvent.ml.submitter.run import SINGLE, Run, fit_price_limits
 from solvent.ml.submitter.tasks.private_tasks import describe_readers, resolve_allowlist
 from solvent.ml.submitter.tasks.task_files import kept_bundle
@@ -189,16 +196,17 @@ def start_within_budget(payment: Payment, runs: Sequence[Run]) -> None:
         return
     to_pay = sum(unpaid.values())
     total = to_pay + sum(map(count_spent, runs))
-    budget = total if payment.budget is None else payment.budget
+    reserves = {run: estimate_reserve(run, run.quote) if payment.budget is None else 0 for run in unpaid}
+    reserved = sum(reserves.values())
+    budget = round_budget(total + reserved) if payment.budget is None else payment.budget
     _require_within(budget, total, to_pay)
     _show_price(list(unpaid), to_pay, describe_excess(total, budget))
-    payment.confirm(to_pay)
+    payment.confirm(budget)
 
     for run, amount in unpaid.items():
-        limit = count_spent(run) + amount + (budget - total) * amount // to_pay
+        limit = count_spent(run) + amount + reserves[run] + (budget - total - reserved) * amount // to_pay
         if (run.folder / JOURNAL_FILE).exists():
-            with run.editing() as journal:
-                journal.limit = limit
+            run.set_budget(to_solv(limit))
         else:
             run.start(limit, **run.journal.extras)
 
@@ -235,11 +243,6 @@ def _require_within(budget: int, total: int, to_pay: int) -> None:
             f"it may cost {show_amount(total, 'up')} with transaction fees{earlier}, more than `budget` "
             f"{format_amount(budget)}"
         )
-
-
-def count_spent(run: Run) -> int:
-    """Return the most that a run has taken from the account so far, in nano-SOLV."""
-    return run.journal.fees + sum(entry.max_cost for entry in run.journal.entries)
 
 
 def _quote_rest(run: Run) -> int:

@@ -37,7 +37,6 @@ from solvent.ml.submitter.evaluate_call.results import Evaluation, read_evaluati
 from solvent.ml.submitter.evaluate_call.runs import (
     Payment,
     claiming,
-    count_spent,
     digest_evaluation,
     find_confirmed_digest,
     open_evaluation,
@@ -48,6 +47,7 @@ from solvent.ml.submitter.evaluate_call.runs import (
 from solvent.ml.submitter.evaluate_call.score_folder import ScoreFolder
 from solvent.ml.submitter.events import BriefDisplay, TaskProgress
 from solvent.ml.submitter.inputs.start_state import Start, fit_to_state, require_same_map
+from solvent.ml.submitter.launch.cost_cap import count_spent
 from solvent.ml.submitter.local.run import LocalRun, show_digest
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.retry import Waiting, patiently

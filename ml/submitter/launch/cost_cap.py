@@ -6,12 +6,20 @@ from collections.abc import Callable
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
-from solvent.ml.submitter.accounting.budget import estimate_naming_fee
+from solvent.ml.submitter.accounting.budget import estimate_demand, estimate_naming_fee, price_demand
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
+from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.plan import Plan
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run, fit_price_limits
+from solvent.runtime.pallets import tasks
+from solvent.runtime.parameters import TOKEN
+
+FEE_RESERVE = 3
+"""A reserve has the quoted fees so many times: for a second submission, for a demand's calls, and for rising fees."""
+CENT = TOKEN // 100
+"""A budget that Solvent chooses is a multiple of this."""
 
 
 def create_within_budget(
@@ -37,12 +45,12 @@ def is_within(budget: int | None, amount: int) -> bool:
 
 
 def choose_limit(run: Run, budget: int | None, maximum: int) -> int:
-    """Return the limit for `Run.start`: the user's budget, or else the ``maximum`` that `fit_quote` has returned.
+    """Return the limit for `Run.start`: the user's budget, or else the ``maximum`` of `fit_quote` and a reserve.
 
     :raises BudgetExceeded: if the budget is below the maximum.
     """
     if budget is None:
-        return maximum
+        return round_budget(maximum + estimate_reserve(run, run.quote))
     if maximum > budget:
         fees = explain_fees(run.quote.fees, maximum)
         advice = f"allow more. {fees}".removesuffix(".") if fees else "allow more, or train for fewer updates"
@@ -51,6 +59,35 @@ def choose_limit(run: Run, budget: int | None, maximum: int) -> int:
             f"{format_amount(budget)}: {advice}"
         )
     return budget
+
+
+def estimate_reserve(run: Run, quote: Quote) -> int:
+    """Return what a run may need besides a quote, in nano-SOLV, if solvers withhold every model and fees rise.
+
+    Unlike the quote, it need not be in the account when the run starts.
+    """
+    reserve = FEE_RESERVE * quote.fees + sum(estimate_demand(run.client, price.offer) for price in quote.prices)
+    for entry in run.journal.current_entries.values():
+        task = run.client.read(tasks.TASKS, entry.task) if entry.is_adopted else None
+        if task is not None and task.status not in tasks.OVER:  # no quote has its fees, so as much again is for those
+            reserve += 2 * price_demand(run.client, entry.task)
+    return reserve
+
+
+def suggest_budget(run: Run) -> int:
+    """Return a budget with which a run that has started can finish, in nano-SOLV."""
+    rest = run.builder.quote(run.journal.rounds)
+    return round_budget(count_spent(run) + rest.total + estimate_reserve(run, rest))
+
+
+def round_budget(amount: int) -> int:
+    """Round an amount in nano-SOLV up to a `CENT`."""
+    return (amount + CENT - 1) // CENT * CENT
+
+
+def count_spent(run: Run) -> int:
+    """Return the most that a run has taken from the account so far, in nano-SOLV."""
+    return run.journal.fees + sum(entry.max_cost for entry in run.journal.entries)
 
 
 def quote_maximum(run: Run, public_name: str = "") -> int:

@@ -12,10 +12,10 @@ from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.launch.cost_cap import choose_limit, describe_excess, explain_fees, fit_quote
 from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
 from solvent.ml.submitter.pricing.offer import Offer
+from solvent.ml.submitter.request import to_solv
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, describe_readers, keeps_samples_local
 from solvent.ml.training.updates import RECORDED
-from solvent.runtime.parameters import TOKEN
 from solvent.terminal import print_line
 
 FULL_ASSURANCE = 'request=Request(assurance="full")'
@@ -54,7 +54,7 @@ def confirm_price(
         if note:
             print_line(note)
     if budget is None:
-        ask_user(maximum)
+        ask_user(limit)
     return limit
 
 
@@ -89,14 +89,13 @@ def describe_obstacle(offer: Offer) -> str:
     return offer.needs.obstacle
 
 
-def ask_user(maximum: int, verb: Literal["train", "evaluate"] = "train") -> None:
-    """Ask whether to pay up to ``maximum`` nano-SOLV. Raises as `confirm_price`."""
+def ask_user(limit: int, verb: Literal["train", "evaluate"] = "train") -> None:
+    """Ask whether to pay up to ``limit`` nano-SOLV. Raises as `confirm_price`."""
     try:
         with interrupting():
             answer = input("Train? [y/N] ") if verb == "train" else input("Evaluate? [y/N] ")
     except (EOFError, OSError, RuntimeError):
-        hundredths = (maximum * 100 + TOKEN - 1) // TOKEN  # rounded up
-        suggested = f"{hundredths // 100}.{hundredths % 100:02}"
+        suggested = to_solv(limit)
         raise InvalidRequest(f"cannot ask for confirmation here; `budget={suggested}` {verb}s without asking") from None
     if answer.strip().lower() not in ("y", "yes"):
         raise BudgetExceeded("nothing was submitted")

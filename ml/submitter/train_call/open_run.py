@@ -18,12 +18,14 @@ from functools import partial
 from operator import attrgetter
 from shlex import quote
 
+from solvent.amounts import format_amount
 from solvent.ml.submitter.accounting.budget import has_calls_in_mempool
 from solvent.ml.submitter.accounting.journal import EntryState, Journal, find_run
 from solvent.ml.submitter.engine.adoption import adopt_task
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.launch.cost_cap import choose_limit, fit_quote
 from solvent.ml.submitter.plan import CheckpointStops, Single, Stops
+from solvent.ml.submitter.request import to_solv
 from solvent.ml.submitter.retry import wait_until
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.private_tasks import require_public, resolve_allowlist
@@ -43,6 +45,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.names import is_name
+from solvent.terminal import print_line
 
 WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scalars_root")
 """The fields of a spec that follow from its bundle. Two specs that agree in them need the same uploads."""
@@ -108,8 +111,7 @@ def reopen(run: Run, budget: int | None) -> Run:
     if isinstance(run.plan, Stops):
         run.retry()
     if budget is not None:
-        with run.editing() as journal:
-            journal.limit = budget
+        run.set_budget(to_solv(budget))
     return run
 
 
@@ -142,7 +144,10 @@ def _open_paid_run(
     run = _create_run(payer, requested, sent=earlier)
     run.adopt(earlier.task_id, take_snapshot(payer.client, earlier.task_id).task.spec)
     if isinstance(run.plan, Single | CheckpointStops):  # its only task is paid
-        run.start(payer.budget or 0, **extras)
+        limit = choose_limit(run, payer.budget, maximum=0)
+        if payer.budget is None and limit:
+            print_line(f"If its solver withholds the model, demanding it costs at most {format_amount(limit)}.")
+        run.start(limit, **extras)
     else:
         start = _confirm(run, payer, requested, extras)
         start()

@@ -54,9 +54,13 @@ def compute_prepaid_fees(chain: Reader, call: disputes.DemandState | blobs.Chall
     """Return the most that a demand or a chunk challenge pays now for the calls that it causes, in units."""
     if isinstance(call, blobs.ChallengeChunk):
         return _compute_duty_fee(chain, MAXIMUM_CHUNK_BYTES + PATH_BYTES, CALLS["blobs.post_chunk"])
+    return compute_answer_fee(chain, call.task) + compute_receipt_fees(chain)
+
+
+def compute_receipt_fees(chain: Reader) -> int:
+    """Return the fees of all validators' receipts for a demanded state, in units."""
     count = _count_validators(chain)
-    receipt_fee = _compute_duty_fee(chain, 0, CALLS["blobs.sign_receipt"] + CALLS["blobs.holder"] * count)
-    return compute_answer_fee(chain, call.task) + count * receipt_fee
+    return count * _compute_duty_fee(chain, 0, CALLS["blobs.sign_receipt"] + CALLS["blobs.holder"] * count)
 
 
 def _count_validators(chain: Reader) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import sys
 from collections.abc import Iterator
 from contextlib import closing
@@ -12,14 +13,22 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import torch
 from click.testing import CliRunner, Result
 
+import solvent
+from solvent.amounts import format_amount
 from solvent.cli.task.main import command
+from solvent.keys import seed_of
 from solvent.machine.directories import data_path
 from solvent.ml.submitter import run
-from solvent.ml.submitter.accounting.journal import list_runs
+from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, list_runs
+from solvent.ml.submitter.engine.collector import Collector
+from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.tasks.task_files import capture
-from solvent.runtime.pallets import balances
+from solvent.ml.workers.audit import withheld_checkpoints
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import balances, tasks
 from solvent.runtime.parameters import TOKEN
 from tests.cli.tree import get_options, walk
 from tests.scenarios.market import SUBMITTER
@@ -42,6 +51,7 @@ class Payer:
     """Runs task commands, and notes the submitter's lowest balance after any call or turn of the workers. Mutable."""
 
     def __init__(self, notebook: Notebook, words: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
+        self.notebook = notebook
         self.client = notebook.client
         self._words = words
         self.initial = self.lowest = self.read_free()
@@ -139,12 +149,117 @@ def test_a_continued_run_stays_within_its_own_budget(payer: Payer, line: str) ->
     assert 0 < payer.most_spent <= budget
 
 
+@pytest.fixture
+def demanded(payer: Payer, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
+    """The tasks whose models were demanded. No model can be downloaded before that."""
+    payer.notebook.site.market.validator("//Alice")  # it holds a demanded state
+    demanded: list[bytes] = []
+    fetch, demand = Delivery._fetch_with_keys, Delivery._demand
+
+    def withhold(delivery: Delivery, task_id: bytes, end: Any) -> None:
+        if task_id not in demanded:
+            raise SolventError("withheld")
+        fetch(delivery, task_id, end)
+
+    def note(delivery: Delivery, task_id: bytes, *arguments: Any) -> Iterator[object]:
+        for event in demand(delivery, task_id, *arguments):
+            assert str(event).startswith("Demanded the model")
+            demanded.append(task_id)
+            yield event
+
+    monkeypatch.setattr(withheld_checkpoints, "GRACE_SECONDS", 0.0)
+    monkeypatch.setattr(Delivery, "_fetch_with_keys", withhold)
+    monkeypatch.setattr(Delivery, "_demand", note)
+    return demanded
+
+
+@pytest.mark.thorough(except_cases=["train COMPILED --part 4"])
+@pytest.mark.parametrize("line", NEW_RUNS)
+def test_without_a_budget_every_withheld_model_is_demanded(payer: Payer, demanded: list[bytes], line: str) -> None:
+    payer.pay(line)
+    (journal,) = list_runs().values()
+    assert sorted(demanded) == sorted(entry.task for entry in journal.entries)
+    assert payer.most_spent * TOKEN <= journal.limit
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("loses_journal", [False, True])
+def test_a_call_without_a_budget_shows_its_cap_and_demands_a_withheld_model(
+    payer: Payer,
+    demanded: list[bytes],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    loses_journal: bool,
+) -> None:
+    def train() -> None:
+        torch.manual_seed(0)
+        model = torch.nn.Linear(3, 1)
+        objects = model, torch.nn.MSELoss(), torch.optim.SGD(model.parameters(), 0.1), (torch.eye(3), torch.ones(3, 1))
+        solvent.train(*objects, steps=4, batch_size=3, **payer.notebook.terms | {"budget": None})
+
+    monkeypatch.setattr("builtins.input", lambda _: "y")
+    if loses_journal:
+        with monkeypatch.context() as once_submitted:
+            once_submitted.setattr(Collector, "collect", interrupt)
+            with pytest.raises(KeyboardInterrupt):
+                train()
+        shutil.rmtree(data_path("runs"))
+        capsys.readouterr()
+    train()
+    (journal,) = list_runs().values()
+    assert demanded == [journal.result]
+    assert format_amount(journal.limit) in " ".join(capsys.readouterr().out.split())
+
+
+@pytest.mark.thorough
+def test_without_a_budget_a_cancelled_task_is_submitted_again(payer: Payer) -> None:
+    submitted = payer.pay("submit COMPILED")
+    cancel = tasks.Cancel(bytes.fromhex(submitted["task"].removeprefix("0x")))
+    assert payer.client.submit_and_wait(seed_of(SUBMITTER), "tasks", cancel).ok
+    payer.pay(f"resume {submitted['name']}")
+    (journal,) = list_runs().values()
+    assert [entry.is_dropped for entry in journal.entries] == [True, False]
+
+
+def interrupt(*_: object) -> None:
+    raise KeyboardInterrupt
+
+
+@pytest.mark.thorough
+def test_a_stored_run_whose_cap_left_out_fees_finishes_within_it(payer: Payer, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as after_the_first_part:
+        after_the_first_part.setattr(run.Run, "trained", interrupt)
+        assert payer.invoke("train COMPILED --part 4").exit_code == 130
+    (folder,) = list_runs()
+    quote = run.Run.open(folder, SUBMITTER, payer.client).quote
+    cap = {"limit": quote.tasks + quote.deposits, "covers_fees": False}
+    (folder / JOURNAL_FILE).write_text(json.dumps(json.loads((folder / JOURNAL_FILE).read_text()) | cap))
+
+    name = list_runs()[folder].name
+    assert len(payer.pay(f"resume {name}")["parts"]) == 2
+    assert list_runs()[folder].limit == cap["limit"]
+    payer.pay(f"resume {name} --budget 5")
+    assert list_runs()[folder].covers_fees
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("line", ["train COMPILED --part 2", *NEW_RUNS[3:5]])
+def test_a_run_that_stops_for_its_budget_names_one_that_suffices(
+    payer: Payer, monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    with monkeypatch.context() as after_the_first_round:
+        after_the_first_round.setattr(run.Run, "_require_not_diverged", lambda run: run.journal.rounds and interrupt())
+        assert payer.invoke(line).exit_code == 130
+    (journal,) = list_runs().values()
+    refusal = payer.invoke(f"resume {journal.name} --budget 0.001")
+    (budget,) = re.findall(r"solvent task resume .* --budget ([\d.]+)", refusal.output)
+    payer.pay(f"resume {journal.name} --budget {budget}")
+    assert payer.most_spent <= Decimal(budget)
+
+
 def test_the_budget_of_a_resumed_run_includes_what_it_paid_before(
     payer: Payer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def interrupt(*_: object) -> None:
-        raise KeyboardInterrupt
-
     line = "train COMPILED --part 4"
     budget = payer.quote(line)
     with monkeypatch.context() as after_the_first_part:

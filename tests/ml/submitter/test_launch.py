@@ -1,4 +1,4 @@
-"""A run has one cap: its budget, or else the maximum that its user confirms."""
+"""A run has one cap: its budget, or else the one that its user confirms."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from solvent.runtime.parameters import TOKEN
 RUN = SimpleNamespace(quote=SimpleNamespace(fees=TOKEN // 10))
 
 
-@pytest.mark.parametrize(("budget", "limit"), [(None, 2 * TOKEN), (2 * TOKEN, 2 * TOKEN), (5 * TOKEN, 5 * TOKEN)])
-def test_the_limit_is_the_budget_or_else_the_maximum(budget: int | None, limit: int) -> None:
-    assert choose_limit(RUN, budget, 2 * TOKEN) == limit
+@pytest.mark.parametrize("budget", [2 * TOKEN, 5 * TOKEN])
+def test_a_budget_gets_no_reserve_and_needs_none(budget: int) -> None:
+    assert choose_limit(RUN, budget, 2 * TOKEN) == budget
 
 
 def test_a_budget_that_leaves_no_room_for_fees_is_refused_with_both_amounts() -> None:

@@ -102,13 +102,13 @@ def test_a_plan_of_the_user_keeps_its_path(path: Path) -> None:
     assert (journal.plan.name, read_plan(journal)) == (f"{__name__}:OwnPlan", OwnPlan())
 
 
-def test_a_cap_that_left_out_fees_now_covers_them(path: Path) -> None:
+def test_a_cap_that_left_out_fees_still_caps_only_the_tasks(path: Path) -> None:
     (entry,) = json.loads(path.read_text())["entries"]
     change(path, limit=1000, fees=30, covers_fees=False, entries=[entry | {"paid": 400}])
     budget = Budget(Mock(), Journal.read(path.parent), Mock())
-    budget.require(escrow=500, fees=70, what="the next task")
+    budget.require(escrow=600, fees=70, what="the next task")
     with pytest.raises(BudgetExceeded, match="resume with a higher `budget`"):
-        budget.require(escrow=500, fees=71, what="the next task")
+        budget.require(escrow=601, fees=0, what="the next task")
 
 
 @pytest.mark.parametrize(

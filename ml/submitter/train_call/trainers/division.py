@@ -171,7 +171,7 @@ def _can_start_unsettled(run: Run, sent: TaskSpec | None, budget: int | None, na
         maximum = fit_quote(run, budget, name)
     except (InvalidRequest, TaskTooLarge, tasks.InvalidSpec):
         return False
-    # A cut part starts from an uploaded state, which workers of the first release do not support.
+    # A cut part uploads its whole start state, which adds to the disk space that it requires of workers.
     first, *later = run.quote.prices
     if _has_workers(first.offer) and not all(_has_workers(price.offer) for price in later):
         return False

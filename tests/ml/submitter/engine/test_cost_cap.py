@@ -10,6 +10,7 @@ import torch
 from click.testing import CliRunner
 
 import solvent
+from solvent.amounts import format_amount
 from solvent.cli.task.main import command
 from solvent.extrinsics.balance_checks import LEFT_FOR_FEES
 from solvent.keys import ProxySeed, account_of, seed_of
@@ -78,12 +79,14 @@ def test_a_call_stays_within_its_quote_which_suffices_as_its_budget(me, capsys):
 
 
 @pytest.mark.thorough
-def test_without_a_budget_the_confirmed_price_caps_the_run(me, capsys, monkeypatch):
+def test_without_a_budget_the_confirmed_one_caps_the_run(me, capsys, monkeypatch):
     monkeypatch.setattr("builtins.input", lambda question: "y")
     before = read_free(me)
     train(7, name="confirmed")
     journal = read_journal("confirmed")
-    assert before - read_free(me) < journal.limit <= find_maximum(capsys.readouterr().out) * TOKEN
+    output = capsys.readouterr().out
+    assert before - read_free(me) < find_maximum(output) * TOKEN < journal.limit
+    assert f"never beyond the budget of {format_amount(journal.limit)}" in output
 
 
 @pytest.mark.thorough
