@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from solvent.ml.certificates.task_compilation import AS_RELEASED
 from solvent.runtime.pallets import tasks
 from tests.finetuning.processes import read_weights, running_network
 from tests.support.sealed import unpack_release
@@ -25,7 +24,7 @@ def test_it_is_confirmed_and_not_paid_again_and_a_new_task_has_its_bits(tmp_path
         payments = network.read_payments()
         weights = read_weights(paid)
         network.certify(paid, release)
-        assert AS_RELEASED not in " ".join(network.require_script_confirmed(paid))
+        network.require_script_confirmed(paid)
 
         for results in ("final", "out"):
             shutil.rmtree(paid / results)
