@@ -19,6 +19,7 @@ from solvent.bench.market.shard_faults import REQUEST, TurnTakingClient
 from solvent.client import BlobFailed
 from solvent.ml.adversaries.cheats import Forger, train_segment
 from solvent.ml.adversaries.solvers import SolverStrategy
+from solvent.ml.submitter.accounting.budget import estimate_demand
 from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.matching.detection_guarantee import FROZEN_CONDITION, summarize_guarantees
@@ -344,3 +345,12 @@ def test_a_private_state_is_placed_and_read_whole_whatever_a_node_calls_frozen(
     market.run(lambda: is_in_window(market, task_id))
     assert [len(roots) for roots in list_placed(market, task_id).values()] == [len(layout)] * 3
     assert not market.run_until(task_id, "settled").slashes
+
+
+def test_the_reserve_for_a_demand_leaves_out_the_frozen_weights(bundle: Bundle, market: Market) -> None:
+    market.verifier("//Verifier1").turn()
+    market.solver("//Solver1").turn()
+    offer = make_offer(market.chain, bundle, REQUEST)
+    assert offer.guarantee.omits_frozen
+    whole = offer._replace(guarantee=replace(offer.guarantee, omits_frozen=False))
+    assert estimate_demand(market.chain, offer) < estimate_demand(market.chain, whole)

@@ -24,6 +24,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import blobs, disputes, groups, system, tasks
 from solvent.runtime.pallets.disputes.demands import DEMANDS_VERSION
+from solvent.runtime.pallets.tasks.frozen import list_changing_sizes, locate_frozen
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes, state_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -267,7 +268,13 @@ def estimate_demand(client: Client, offer: Offer) -> int:
     """Return the most that a demand for the model of an offer's task costs, besides its own and its answer's fee."""
     from solvent.ml.workers.admission.demand_costs import compute_receipt_fees  # the workers are slow to import
 
-    size = sum(sealed_sizes(check_bytes(offer.bundle.record.train)))
+    record = offer.bundle.record
+    program = check_bytes(record.train)
+    if offer.guarantee.omits_frozen:
+        frozen = locate_frozen(program, check_bytes(record.init) if record.init else None)
+        size = sum(list_changing_sizes(program, frozen))
+    else:
+        size = sum(sealed_sizes(program))
     task = cast(tasks.Task, offer)  # the price depends only on the estimate
     return _price_delivery(client, task, size) + _allow_for_rise(compute_receipt_fees(client))
 

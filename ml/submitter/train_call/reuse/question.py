@@ -45,4 +45,4 @@ def build_question(subject: str, tasks: Sequence[PaidTask], outcome: str, ours: 
 
 def _describe_settings(bundle: Bundle) -> str:
     settings = [f"{title.lower()} {value}" for title, value in bundle.hyperparameters.items()]
-    return ", ".join(settings or [f"{bundle.record.samples:,} rows", f"{bundle.record.steps:,} steps"])
+    return ", ".join([*(settings or [f"{bundle.record.steps:,} steps"]), f"{bundle.record.samples:,} rows"])
