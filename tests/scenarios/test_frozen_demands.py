@@ -347,10 +347,13 @@ def test_a_private_state_is_placed_and_read_whole_whatever_a_node_calls_frozen(
     assert not market.run_until(task_id, "settled").slashes
 
 
-def test_the_reserve_for_a_demand_leaves_out_the_frozen_weights(bundle: Bundle, market: Market) -> None:
+def test_the_reserve_for_a_demand_leaves_out_the_frozen_weights(
+    bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
     market.verifier("//Verifier1").turn()
     market.solver("//Solver1").turn()
     offer = make_offer(market.chain, bundle, REQUEST)
     assert offer.guarantee.omits_frozen
-    whole = offer._replace(guarantee=replace(offer.guarantee, omits_frozen=False))
+    whole = offer._replace(needs=offer.needs._replace(guarantee=replace(offer.guarantee, omits_frozen=False)))
+    monkeypatch.setattr(blobs, "pot_for", lambda _, size: size)  # holders are paid by the MiB, and both fit in one
     assert estimate_demand(market.chain, offer) < estimate_demand(market.chain, whole)

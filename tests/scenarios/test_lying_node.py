@@ -220,7 +220,9 @@ def test_one_probe_makes_up_for_a_clock_that_is_ahead(
 def test_a_run_counts_the_probes_fee_but_not_as_its_tasks_payment(
     client: Client, signer: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    journal: Any = SimpleNamespace(account=account("//Submitter"), entries=[], pending=[], fees=0, limit=TOKEN)
+    journal: Any = SimpleNamespace(
+        account=account("//Submitter"), entries=[], pending=[], fees=0, covers_fees=True, limit=TOKEN
+    )
     entry: Any = SimpleNamespace(task=bytes(32), paying_call=None, sent_at=None)
     saved: list[object] = []
     budget = Budget(client, journal, lambda: saved.append((entry.paying_call, entry.sent_at)), public_key(signer))

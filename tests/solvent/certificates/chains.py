@@ -89,7 +89,12 @@ class Site:
         """Run the market until a task's settlement is final, and keep its last state."""
         root, line = self.market.run_to_status(name, "settled").final_root, self.market.connection(SUBMITTER)
         blobs = SealedBlobs(line, lambda: (key_of(SUBMITTER),)) if is_private else line
-        self.ends[name] = fetch_hashed(blobs, line.read(proofs.PROOFS, name).manifest, name, root)[0]
+
+        def find_frozen(omitted: Any) -> Tensors:
+            _, start = self.tasks[name]
+            return {entry.name: start[entry.name] for entry in omitted}
+
+        self.ends[name] = fetch_hashed(blobs, line.read(proofs.PROOFS, name).manifest, name, root, find_frozen)[0]
         settled = self.market.number
         self.market.run(lambda: self.ledger.finalized_number >= settled)
         return name
