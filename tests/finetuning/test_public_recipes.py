@@ -219,7 +219,7 @@ def test_an_interrupt_leaves_a_trainer_and_its_experts_as_they_were(
         return run(*args, **kwargs)
 
     owner, name = {
-        "dry run": (stages, "read_call"),
+        "dry run": (stages, "run_stages"),
         "trace": (compiler, "trace_step"),
         "comparison": (compiler, "compare_with_pytorch"),
         "price": (stages, "open_run"),
