@@ -88,9 +88,9 @@ class Node(BaseNode):
         self.bell.ring()
         return hash_
 
-    def seal_due_upgrade(self) -> None:
-        """Make the next block at once if it upgrades the runtime, since submitters wait for that."""
-        if self.ledger.head_number + 1 in self.ledger.upgrades.values():
+    def seal_first_block(self) -> None:
+        """Make a new chain's first block at once, since submitters wait for the runtime that it brings."""
+        if not self.ledger.head_number:
             self._waiting.cancel()
 
     def session_keys(self) -> Collection[bytes]:

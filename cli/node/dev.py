@@ -182,7 +182,7 @@ def run_development(
             def start() -> None:
                 forget_network(local_url(serving.rpc_interface, node.rpc_port))
                 print_welcome(node, folder)
-                node.seal_due_upgrade()
+                node.seal_first_block()
                 if workers:
                     url = local_url(serving.rpc_interface, node.rpc_port)
                     offers = {worker.role: worker.choose_offer(node.ledger.state()) for worker in own_workers}

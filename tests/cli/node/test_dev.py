@@ -20,7 +20,7 @@ def test_workers_get_the_given_threads_or_the_usable_cores(
     started: list[tuple[Any, ...]] = []
     monkeypatch.setattr(dev, "count_cores", lambda: 5)
     ledger = SimpleNamespace(state=lambda: build_genesis(development_genesis()))
-    node = SimpleNamespace(rpc_port=1, ledger=ledger, seal_due_upgrade=lambda: None)
+    node = SimpleNamespace(rpc_port=1, ledger=ledger, seal_first_block=lambda: None)
     monkeypatch.setattr(dev, "Node", lambda *_: node)
     monkeypatch.setattr(dev, "run_node", lambda node, start, stop: start())
     for quiet in ("print_welcome", "configure_logging"):
