@@ -105,7 +105,11 @@ class Network:
         (self.folder / "task.py").write_text(script)
 
     def start_script(self, machine: Path, release: Path | None = None) -> None:
-        self._start("script", self._on(machine, release, [sys.executable, str(self.folder / "task.py")]))
+        script = self.folder / "task.py"
+        if release is not None:  # not every release knows `budget`
+            script = release / "task.py"
+            script.write_text((self.folder / "task.py").read_text().replace("budget=", "limit="))
+        self._start("script", self._on(machine, release, [sys.executable, str(script)]))
 
     def certify(self, machine: Path, release: Path | None = None) -> None:
         """Write the script's model and certificate into the machine's folder ``model``."""
