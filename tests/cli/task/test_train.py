@@ -229,6 +229,7 @@ def test_a_part_that_became_more_expensive_than_agreed_is_not_submitted(
 ) -> None:
     known = count_tasks(market)
     monkeypatch.setattr("solvent.ml.submitter.engine.quote.maximum_cost", lambda estimate: 1)
+    monkeypatch.setattr("solvent.ml.submitter.launch.cost_cap.estimate_reserve", lambda run, quote: 0)
     refused = train(bundle, "--part", 2)
     assert (refused.exit_code, "the next task may cost" in refused.stderr) == (1, True)
     assert count_tasks(market) == known
