@@ -201,8 +201,7 @@ def test_after_a_failed_part_the_printed_command_trains_it_again(
     assert (broken.exit_code, "cancelled" in broken.stderr) == (1, True)
     assert not balances.held(market.chain.chain.state, account(SUBMITTER), tasks.escrow_reason(waited[1]))
     again = shlex.split(broken.stderr.splitlines()[-1])
-    assert "resume with a higher --budget" in CliRunner().invoke(command, again[2:]).stderr, "its listing fee is lost"
-    outcome = document(CliRunner().invoke(command, [*again[2:], "--budget", "1", "--json"]))
+    outcome = document(CliRunner().invoke(command, [*again[2:], "--json"]))  # the reserve covers the lost listing fee
     assert (outcome["reached"], outcome["step"], len(outcome["parts"])) == (True, 4, 2)
     assert outcome["loss"] < 0.6
 
