@@ -90,7 +90,8 @@ class Browser:
         """Click an element, and return the CSV file that the browser saves in an empty folder."""
         self._command("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(folder))
         self.one(selector).click()
-        return self.wait(lambda: next(folder.glob("*.csv"), None), "a download")
+        # Chromium first creates an empty file of that name, and then renames the complete one over it.
+        return self.wait(lambda: next((file for file in folder.glob("*.csv") if file.stat().st_size), None), "a file")
 
     # --- reading
 
