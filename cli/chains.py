@@ -91,7 +91,7 @@ def load_chain_for(chain: str, folder: Path | None) -> dict[str, Any]:
                 f"{folder / PINNED} is the genesis of another network than {chain}; use another --base-path, or "
                 f"leave that network with `solvent purge-chain --leave-network --base-path {folder}`"
             )
-        if stored is None or not _starts_later(pinned, stored.version):  # else it outlasted a purged chain
+        if not _has_stale_pin(folder, stored):
             return pinned
     if stored is not None:
         return _recall_upgrades(TEST_NETWORKS[chain](), stored)
@@ -101,11 +101,11 @@ def load_chain_for(chain: str, folder: Path | None) -> dict[str, Any]:
 
 def recall_test_network(chain: str | None, folder: Path) -> dict[str, Any] | None:
     """Return the genesis to pin before a directory's blocks are deleted; None if there is nothing to remember."""
-    if chain not in TEST_NETWORKS and (folder / PINNED).exists():
-        return None
     stored = _read_stored_chain(folder)
     if chain is not None and chain in TEST_NETWORKS:
         candidates = [load_chain_for(chain, folder)]
+    elif (folder / PINNED).exists() and not _has_stale_pin(folder, stored):
+        return None
     else:
         candidates = [_recall_upgrades(build(), stored) for build in set(TEST_NETWORKS.values()) if stored]
     for genesis in candidates:
@@ -152,9 +152,12 @@ def _read_stored_chain(folder: Path) -> StoredChain | None:
         return None
 
 
-def _starts_later(genesis: dict[str, Any], version: int) -> bool:
-    """Return whether a genesis runs a later runtime than ``version`` from its first block."""
-    return any(int(later) > version and height == 1 for later, height in genesis.get("upgrades", {}).items())
+def _has_stale_pin(folder: Path, stored: StoredChain | None) -> bool:
+    """Return whether the pinned genesis outlasted a purged chain: it begins on a later runtime than the blocks have."""
+    if stored is None:
+        return False
+    upgrades = load_chain(str(folder / PINNED)).get("upgrades", {})
+    return any(int(version) > stored.version and height == 1 for version, height in upgrades.items())
 
 
 def _recall_upgrades(genesis: dict[str, Any], stored: StoredChain) -> dict[str, Any]:

@@ -140,6 +140,8 @@ def test_the_genesis_file_of_a_purged_chain_does_not_override_later_blocks(
     with open_chain(tmp_path, stored) as chain:
         chain.grow(1)
     assert load_chain_for(name, tmp_path) == stored
+    assert CliRunner().invoke(solvent, ["purge-chain", "--base-path", str(tmp_path), "--yes"]).exit_code == 0
+    assert load_chain_for("local", tmp_path) == stored
 
 
 @pytest.mark.extended
