@@ -48,6 +48,7 @@ from solvent.ml.submitter.evaluate_call.stages import open_folder, run_evaluatio
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.local.terms import read_device
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
+from solvent.ml.submitter.tasks.publication import with_consent
 from solvent.ml.submitter.train import _connected
 from solvent.terminal import print_line
 from solvent.user_warnings import warn_user
@@ -85,6 +86,7 @@ class SolventLM(HFLM):  # type: ignore[misc]
     :param request: the terms of each task, as in `solvent.evaluate`.
     :param local: as in `solvent.evaluate`.
     :param name: the name of the runs on this machine. A new one pays although another release may have paid already.
+    :param public: as in `solvent.evaluate`.
     :param options: those of ``HFLM``, such as ``tokenizer``, ``peft`` and ``max_length``. ``batch_size`` is that
         of the drafts, 8 by default and for ``auto``; it changes no result.
     """
@@ -100,6 +102,7 @@ class SolventLM(HFLM):  # type: ignore[misc]
         request: Request = DEFAULT_REQUEST,
         local: bool | str = False,
         name: str | None = None,
+        public: bool = False,
         **options: Any,
     ) -> None:
         if budget is None and local is False:
@@ -108,7 +111,7 @@ class SolventLM(HFLM):  # type: ignore[misc]
         self._local_device = None if get_stand_in() else read_device(local)  # a verifier may lack the script's GPU
         self._folder = open_folder(certify, DATASET, include_data=include_data, is_local=local is not False)
         self._account = account
-        self._request = request
+        self._request = with_consent(request, public)
         if name and TASK_ID.fullmatch(name):
             raise InvalidRequest(f"`name` is the id {name}, but SolventLM has several tasks: give a new name")
         self._name = name

@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from functools import partial
+from ipaddress import ip_address
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, Self, cast
 from urllib.parse import urlsplit
@@ -236,7 +237,16 @@ def list_own_workers(client: Client) -> list[OwnWorker]:
 
 def is_own_chain(client: Client) -> bool:
     """Return whether the node is a development chain on this machine that runs its own workers."""
-    return bool(list_own_workers(client)) and urlsplit(client.url).hostname in ("127.0.0.1", "::1", "localhost")
+    return bool(list_own_workers(client)) and is_on_loopback(client)
+
+
+def is_on_loopback(client: Client) -> bool:
+    """Return whether each of a client's URLs has a loopback address."""
+    hosts = {urlsplit(url.strip()).hostname or "" for url in client.url.split(",")}
+    try:
+        return all(ip_address(host).is_loopback for host in hosts - {"localhost"})
+    except ValueError:  # another name
+        return False
 
 
 def find_chain(url: str) -> DevChain | None:

@@ -43,6 +43,7 @@ TERMS = (
     "challenge_blocks",
     "min_speed",
     "readers",
+    "public",
 )
 
 
@@ -76,9 +77,8 @@ TERMS = (
 def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
     """Score the model that FILE builds on every row of its test set, and print the metrics.
 
-    FILE is a training's task file, or one whose build() returns only the model. The rows, their labels and the weights
-    become public. The same command again resumes an interrupted evaluation, and pays nothing again. With --json, the
-    output also has each row's results.
+    FILE is a training's task file, or one whose build() returns only the model. The same command again resumes an
+    interrupted evaluation, and pays nothing again. With --json, the output also has each row's results.
     """
     from solvent.ml.capture.evaluation.task_files import read_evaluation_file
     from solvent.ml.submitter.evaluate_call.runs import Payment

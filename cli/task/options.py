@@ -60,7 +60,7 @@ SECTIONS = {
     "Payment": ("--from", "--budget", "--price-limit", "--yes"),
     "Sweep": ("--set",),
     "Evaluation": ("--weights", "--dataset"),
-    "Training and data": ("--data", "--steps", "--batch-size", "--seed", "--until", "--for"),
+    "Training and data": ("--data", "--steps", "--batch-size", "--seed", "--until", "--for", "--public"),
     "Model archive": ("--loss", "--optimizer", "--learning-rate", "--momentum", "--weight-decay"),
     "Parts and early stopping": ("--part", "--stop-at", "--stop-below"),
     "Data-parallel training": ("--parallel", "--rounds", "--merge"),
@@ -222,7 +222,7 @@ def name_options(error: BaseException) -> str:
 
     def as_option(match: re.Match[str]) -> str:
         argument, value = match.groups()
-        return f"{_flag_of(argument)} {value}" if value else _flag_of(argument)
+        return f"{_flag_of(argument)} {value}" if value not in (None, "True") else _flag_of(argument)
 
     return re.sub(r"`(\w+)(?:=(\w+))?`", as_option, str(error))
 
@@ -273,7 +273,7 @@ def _declared_option(name: str) -> Decorator:
     if declaration.shown_default is not None:
         flag_default, text = declaration.shown_default
         settings.update(default=flag_default, show_default=text, callback=if_given)
-    elif default not in (None, ()):
+    elif default not in (None, (), False):
         settings.update(default=default, show_default=True)
     return option(_flag_of(name), name, help=declaration.help, metavar=declaration.metavar, **settings)
 
@@ -296,6 +296,8 @@ def _parser_settings(values: option_declarations.Values) -> dict[str, Any]:
             if isinstance(minimum, int) and isinstance(maximum, int):
                 return {"type": click.IntRange(minimum, maximum)}
             return {"type": click.FloatRange(minimum, maximum)}
+        case option_declarations.Switch():
+            return {"is_flag": True}
         case option_declarations.Number():
             return {"type": float}
         case option_declarations.Amount():

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from solvent.interception import get_stand_in
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
+from solvent.ml.submitter.tasks.publication import with_consent
 from solvent.ml.submitter.train import _connected, never_silent, without_traceback
 from solvent.ml.torch_version import warn_if_torch_is_untested
 
@@ -41,11 +42,12 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     output: str | int | None = None,
     local: bool | str = False,
     name: str | None = None,
+    public: bool = False,
 ) -> Evaluation:
     """Score ``model`` on every row of ``data`` once, and return the metrics and each row's results.
 
-    On the network, the price is shown first, and **the rows, their labels and the weights become public.** The same
-    call again resumes an interrupted evaluation, or returns a finished one at no cost. The model is not changed.
+    On the network, the price is shown first. The same call again resumes an interrupted evaluation, or returns a
+    finished one at no cost. The model is not changed.
 
     :param model: a module that returns logits or predictions, or a ``Trainer`` of Transformers.
     :param data: any form that `solvent.train` takes; of a pair (train, test), the test set. Rows of different lengths
@@ -72,6 +74,7 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
         concern workers and prices are ignored. A ``request`` with a ``start`` is refused.
     :param name: the run's name on this machine. If another release may have paid for this evaluation, the call asks for
         one: that task's id returns its score, and a new name evaluates again.
+    :param public: lets everybody read the rows, their labels and the weights, as in `solvent.train`.
     :raises BudgetExceeded: if the price exceeds ``budget``, or you decline it.
     :raises NoResult: if the task ends without results, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for unreadable data, an ambiguous output or target, or a model that is unsupported or whose
@@ -93,6 +96,7 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     from solvent.ml.submitter.train_call.confirmation import ask_user
 
     limit = None if budget is None else parse_solv(budget, "budget")
+    request = with_consent(request, public)
     confirm = partial(ask_user, verb="evaluate") if limit is None else lambda _: None
     has_trainer = is_trainer(model)
     folder = open_folder(certify, dataset, model if has_trainer else None, include_data, is_local=local is not False)

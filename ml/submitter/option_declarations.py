@@ -32,6 +32,16 @@ class Workers(Values):
     """Addresses of workers, or the name of a group. The flag is repeatable."""
 
 
+class Switch(Values):
+    """True or False. The flag takes no value."""
+
+    def accepts(self, value: Any) -> bool:
+        return isinstance(value, bool)
+
+    def describe(self) -> str:
+        return "True or False"
+
+
 class Count(Values):
     """A positive integer."""
 

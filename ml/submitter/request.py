@@ -20,6 +20,7 @@ from solvent.ml.submitter.option_declarations import (
     CountOrWord,
     Number,
     OneOf,
+    Switch,
     Workers,
     find_options,
     task_option,
@@ -161,7 +162,7 @@ class Request:
         ),
     )
     """Makes the task private: the addresses of the only workers that may read it, or the name of one group, which is
-    such a list stored on chain. If this is empty, everybody can read the task."""
+    such a list stored on chain. If this is empty, everybody can read the task; see ``public``."""
 
     challenge_blocks: int | str | None = field(
         default=None,
@@ -208,6 +209,17 @@ class Request:
     speed only if a slow worker could not finish within the network's longest deadline. It then chooses the lowest speed
     that is enough, rounded up to a power of two."""
 
+    public: bool = field(
+        default=False,
+        metadata=task_option(
+            Switch(),
+            help="Let everybody read the data and the model. A task needs this or --for, except on a development chain "
+            "on this machine.",
+        ),
+    )
+    """Lets everybody read the data and the model. A new task needs this or ``readers``, except on a development chain
+    at a loopback address. It is not part of a training's identity, so adding it pays for nothing again."""
+
     def __post_init__(self) -> None:
         self._validate_combinations()
         for name, option in TASK_OPTIONS.items():
@@ -222,6 +234,8 @@ class Request:
     def _validate_combinations(self) -> None:
         if self.mode == tasks.EXACT and (self.precision or self.tau_max):
             raise InvalidRequest("`precision` and `tau_max` need `mode=tolerant`: in exact mode nothing may differ")
+        if self.readers and self.public:
+            raise InvalidRequest("`readers` makes the task private, and `public` lets everybody read it: give one")
         if self.readers and (self.hosting.folder or self.hosting.data_urls or self.hosting.start_urls):
             raise InvalidRequest("`readers` cannot be combined with URLs: hosted files are not encrypted")
         deterred = self.deterred  # this validates `value`, in any mode

@@ -68,6 +68,7 @@ from solvent.ml.submitter.pricing.proxy_fees import read_spendable
 from solvent.ml.submitter.pricing.task_terms import covers_proxies, with_price_limit
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
+from solvent.ml.submitter.tasks.publication import require_consent, with_consent
 from solvent.ml.submitter.tasks.results import PROVEN, Trained
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import is_url, keep_bundle, kept_bundle, open_compiled
@@ -90,7 +91,7 @@ Steps = Generator[Event, None, bool]
 """One attempt to advance a run. It yields events, and returns False if it must be repeated after the next block."""
 
 
-def submit(
+def submit(  # noqa: PLR0913 - what to train, and how to pay for it
     source: Source | TrainingConfig,
     *,
     budget: float | str,
@@ -99,6 +100,7 @@ def submit(
     name: str = "",
     account: str | bytes | None = None,
     node: Client | str | None = None,
+    public: bool = False,
 ) -> Run:
     """Start a run, and return it once its first tasks are on chain. Iterate over it, or call `Run.result`.
 
@@ -110,8 +112,9 @@ def submit(
     :param name: the run's name, by default the file's. If it is taken, a number is added.
     :param account: the secret of the account that pays; on a development chain ``//Submitter`` by default.
     :param node: a node's URL or a `Client`; by default ``SOLVENT_URL``, or the node on this machine.
+    :param public: as in `solvent.train`.
     :raises BudgetExceeded: before anything is paid, if the plan may cost more than the budget.
-    :raises InvalidRequest: if the arguments conflict or are out of range.
+    :raises InvalidRequest: if the arguments conflict or are out of range, or the task would be published unasked.
     :raises CaptureFailed: if the task file does not compile.
     :raises TaskTooLarge: if the programs do not fit in a block.
     :raises IncompatibleStart: if the task to continue has not settled, or does not match.
@@ -119,6 +122,7 @@ def submit(
     :raises ClientError: such as `InsufficientBalance` or `NodeUnreachable`.
     """
     limit = parse_solv(budget, "budget")
+    request = with_consent(request, public)
     secret_key, client = connect(account, node)
 
     def require_affordable(run: Run) -> None:
@@ -130,6 +134,7 @@ def submit(
     with ExitStack() as owned:
         if client is not node:
             owned.callback(client.close)
+        require_consent(client, request)
         create = partial(Run.create, secret_key, client, source, plan, request, name)
         run = compile_within_budget(client, request, plan, limit, create, require_affordable)
         require_affordable(run)
@@ -318,12 +323,14 @@ class Run:
     def start(self, limit: int, **extras: str) -> None:
         """Write the journal with a budget of ``limit`` nano-SOLV, which includes transaction fees and holders' pay.
 
-        ``extras`` are further texts to store in the journal.
+        ``extras`` are further texts to store in the journal. Raises `InvalidRequest` if the request needs ``readers``
+        or ``public``.
         """
         for key, text in extras.items():
             if not isinstance(text, str):
                 raise InvalidRequest(f"`{key}` is {text!r}; Run.start takes only texts besides the budget")
         if not self.journal.entries:
+            require_consent(self.client, self.request)
             fit_price_limits([self], lambda: self.quote.total <= limit)
             patiently(self.client, partial(require_node_space, self.client, self._secret_key, self.quote, self.request))
         self.journal.limit = limit

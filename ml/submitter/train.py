@@ -21,6 +21,7 @@ from solvent.ml.submitter.engine.cache_limit import holding_weights
 from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, RunBusy
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.run import connect
+from solvent.ml.submitter.tasks.publication import require_consent_unless_resumable, with_consent
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.runtime.errors import SolventError
 
@@ -127,6 +128,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     certify: str | os.PathLike[str] | None = None,
     include_data: bool = False,
     local: bool | str = False,
+    public: bool = False,
     **variables: Unpack[Variables],
 ) -> Any:
     """Train ``model`` on the network or locally, load the trained weights into it, and return it.
@@ -179,6 +181,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         A local run needs no node, and ignores ``budget``, ``name``, ``account`` and the terms in ``request`` that
         concern workers and prices. The same program, data, first weights and seed give the same bits on every
         supported machine. A killed run resumes (docs/guides/local.md).
+    :param public: lets everybody read the data and the model. A new task needs this or the ``request``'s ``readers``,
+        except on a development chain at a loopback address.
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/reference/models.md); ``matmul="int8"`` for cheaper linear layers (docs/guides/int8.md);
         ``features`` and ``mapped`` (docs/guides/private-data.md).
@@ -197,6 +201,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     from solvent.ml.submitter.train_call.stages import build_adapter, run_stages
 
     limit = None if budget is None else parse_solv(budget, "budget")
+    request = with_consent(request, public)
     objects = (model, loss, optimizer, data)
     loop, settings = _read_arguments(objects, validation, steps, epochs, variables)
     validate_one_process(optimizer, data)
@@ -216,6 +221,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
             create_call = contexts.enter_context(calling_locally(trained_model, device))
         else:
             secret_key, client = contexts.enter_context(_connected(account))
+            require_consent_unless_resumable(client, request)
             payer = Payer(secret_key, client, request, limit, name)
             create_call = partial(TrainingCall, payer=payer, folder=contexts.enter_context(holding_weights()))
         return run_stages(build_adapter(arguments, metrics, certified, create_call))

@@ -34,6 +34,7 @@ from solvent.ml.submitter.matching.detection_guarantee import summarize_guarante
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, to_solv
 from solvent.ml.submitter.run import SINGLE, Run, fit_price_limits
 from solvent.ml.submitter.tasks.private_tasks import describe_readers, resolve_allowlist
+from solvent.ml.submitter.tasks.publication import require_consent
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.confirmation import FULL_ASSURANCE, describe_obstacle
 from solvent.ml.submitter.train_call.reuse.question import PaidTask, build_question
@@ -67,7 +68,7 @@ def digest_evaluation(bundle: Bundle, request: Request) -> str:
     terms = [
         (option.name, getattr(request, option.name))
         for option in fields(Request)
-        if option.name not in ("start", "hosting")
+        if option.name not in ("start", "hosting", "public")
         and getattr(request, option.name) != getattr(DEFAULT_REQUEST, option.name)
     ]
     record = bundle.record
@@ -180,6 +181,7 @@ def open_evaluation(
         if any(entry.state is EntryState.SUBMITTED for entry in run.journal.get_round(0).values()):
             print_line(f"{run.name!r} was submitted before, so it is not paid again.")
         return run
+    require_consent(client, request)
     run = Run.create(payment.secret_key, client, bundle, SINGLE, request, name, former_name=former_name)
     run.journal.extras["evaluation"] = digest
     return run

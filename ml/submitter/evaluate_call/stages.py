@@ -52,6 +52,7 @@ from solvent.ml.submitter.local.run import LocalRun, show_digest
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.retry import Waiting, patiently
 from solvent.ml.submitter.run import SINGLE, Run
+from solvent.ml.submitter.tasks.publication import require_consent_unless_resumable
 from solvent.ml.submitter.tasks.results import Trained, fetch_trained
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle
@@ -150,6 +151,7 @@ def run_evaluations(
     :param name: as in `solvent.evaluate`. It can be a task's id only if there is one set of rows.
     """
     client = payment.client
+    require_consent_unless_resumable(client, request)
     model = configs[0].model
     confirmed = bytes.fromhex(name.removeprefix("0x")) if name and TASK_ID.fullmatch(name) else None
     request = replace(request, assurance=request.assurance or tasks.FULL)

@@ -13,6 +13,7 @@ from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.plan import Plan
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run, fit_price_limits
+from solvent.ml.submitter.tasks.publication import require_consent
 from solvent.runtime.pallets import tasks
 from solvent.runtime.parameters import TOKEN
 
@@ -25,11 +26,12 @@ CENT = TOKEN // 100
 def create_within_budget(
     client: Client, request: Request, plan: Plan, budget: int | None, create: Callable[[], Run], public_name: str = ""
 ) -> Run:
-    """Return ``create()``. If the ``budget`` is too small, raises `BudgetExceeded` before the comparison."""
+    """Return ``create()``. Raises as `require_consent` before that, and `BudgetExceeded` before the comparison."""
 
     def require_affordable(run: Run) -> None:
         choose_limit(run, budget, fit_quote(run, budget, public_name))
 
+    require_consent(client, request)
     return compile_within_budget(client, request, plan, budget, create, require_affordable)
 
 

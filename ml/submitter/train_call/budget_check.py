@@ -1,4 +1,4 @@
-"""Refusing a call of `solvent.train` whose budget is too small, before the slow comparison with PyTorch.
+"""Refusing a call of `solvent.train` that lacks budget or consent, before the slow comparison with PyTorch.
 
 It works as `solvent.ml.submitter.engine.early_refusal` does, but an earlier call may have paid. So the comparison is
 postponed until the training is identified.
@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 
 from solvent.ml.submitter.engine.early_refusal import estimate_quote
 from solvent.ml.submitter.plan import Plan, Single, Stops
+from solvent.ml.submitter.tasks.publication import lacks_consent, require_consent
 from solvent.ml.submitter.train_call.call import Payer
 from solvent.ml.submitter.train_call.open_run import require_within_cap
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
@@ -25,12 +26,15 @@ def identify_within_budget(
 
     :param stops: the updates after which a task must end, if there are several tasks.
     :raises BudgetExceeded: without a comparison, if the training is not paid for and costs more than the budget.
+    :raises InvalidRequest: in the same way, if it would be published unasked.
     """
     estimate = _Estimate(payer, stops)
-    requested = identify(replace(objects, may_compare=estimate.is_within_cap))
-    if not estimate.has_exceeded_cap:
+    may_only_resume = lacks_consent(payer.client, payer.request)
+    requested = identify(replace(objects, may_compare=(lambda _: False) if may_only_resume else estimate.is_within_cap))
+    if not may_only_resume and not estimate.has_exceeded_cap:
         return requested
     if not requested.is_paid:
+        require_consent(payer.client, payer.request)
         require_within_cap(payer, requested)
     return identify(objects)  # nothing is paid or loaded without the comparison
 

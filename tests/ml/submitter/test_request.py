@@ -45,6 +45,8 @@ def choose_example(name: str) -> tuple[str, Any]:
             return "2.5", 2.5
         case declarations.Amount():
             return "1200.5", "1200.5 SOLV"
+        case declarations.Switch():
+            return "", True
         case declarations.Workers():
             return "lab", ("lab",)
     raise AssertionError(f"add an example for the values of `{name}`")
@@ -75,20 +77,26 @@ def test_every_option_reaches_the_request_of_a_command(command_name: str) -> Non
         flag = name_options(InvalidRequest(f"`{name}`"))  # as an error message names it
         text, _ = choose_example(name)
         mode = ["--mode", "tolerant"] if name in TOLERANT_ONLY else []
-        request = parse_request(command_name, *mode, flag, text)
+        request = parse_request(command_name, *mode, flag, *text.split())
         assert request == build_request(name)
         assert getattr(request, name) != getattr(DEFAULT_REQUEST, name)
 
 
-def test_every_option_changes_the_identity_of_a_training() -> None:
-    requests = [DEFAULT_REQUEST, *map(build_request, TASK_OPTIONS)]
+def test_every_option_but_public_changes_the_identity_of_a_training() -> None:
+    requests = [DEFAULT_REQUEST, *map(build_request, TASK_OPTIONS.keys() - {"public"})]
     assert len({describe_terms(request) for request in requests}) == len(requests)
+    assert describe_terms(build_request("public")) == describe_terms(DEFAULT_REQUEST)
 
 
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
         ({"audits": 0}, "`audits` is 0; it must be 1 or more"),
+        ({"public": "no"}, "`public` is 'no'; it must be True or False"),
+        (
+            {"public": True, "readers": ("lab",)},
+            "`readers` makes the task private, and `public` lets everybody read it: give one",
+        ),
         ({"mode": None}, "`mode` is None; it must be exact or tolerant"),
         ({"mode": "tolerant", "precision": "fp8"}, "`precision` is 'fp8'; it must be one of fp32, tf32, bf16"),
         ({"seed": 2**64}, f"`seed` is {2**64}; it must be 0 to 2**64 - 1"),

@@ -41,8 +41,8 @@ REQUEST_DEFAULTS = {
 
 
 def describe_terms(request: Request) -> str:
-    """Describe a request without its start, as text that a new field changes only if it is set."""
-    options = _find_non_default(replace(request, start=FRESH))
+    """Describe a request without its start and consent, as text that a new field changes only if it is set."""
+    options = _find_non_default(replace(request, start=FRESH, public=False))
     text = REQUEST_TEXT.format_map(REQUEST_DEFAULTS | options)
     for name in sorted(options.keys() - REQUEST_DEFAULTS.keys()):
         text += f" {name}={options[name]!r}"
