@@ -35,10 +35,12 @@ from solvent.ml.submitter.errors import (
     BudgetExceeded,
     IncompatibleStart,
     InvalidRequest,
+    KnownDifference,
     NotMeasurable,
     StartMissing,
 )
 from solvent.ml.submitter.request import TASK_OPTIONS
+from solvent.ml.training.differences import Kind
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.groups import is_name
 
@@ -54,13 +56,21 @@ IRREGULAR_FLAGS = {
     **{name: declaration.flag for name, declaration in TASK_OPTIONS.items() if declaration.flag},
 }
 """The flags that are not named after their Python arguments."""
-ARGUMENT_ERRORS = (AlreadyCompiled, IncompatibleStart, NotMeasurable, StartMissing, BudgetExceeded, InvalidRequest)
+ARGUMENT_ERRORS = (
+    AlreadyCompiled,
+    IncompatibleStart,
+    NotMeasurable,
+    StartMissing,
+    BudgetExceeded,
+    InvalidRequest,
+    KnownDifference,
+)
 """Errors whose messages name Python arguments."""
 SECTIONS = {
     "Payment": ("--from", "--budget", "--price-limit", "--yes"),
     "Sweep": ("--set",),
     "Evaluation": ("--weights", "--dataset"),
-    "Training and data": ("--data", "--steps", "--batch-size", "--seed", "--until", "--for", "--public"),
+    "Training and data": ("--data", "--steps", "--batch-size", "--seed", "--until", "--for", "--public", "--accept"),
     "Model archive": ("--loss", "--optimizer", "--learning-rate", "--momentum", "--weight-decay"),
     "Parts and early stopping": ("--part", "--stop-at", "--stop-below"),
     "Data-parallel training": ("--parallel", "--rounds", "--merge"),
@@ -208,7 +218,7 @@ def in_options() -> Iterator[None]:
         yield
     except InvalidRequest as error:
         raise click.UsageError(name_options(error)) from None
-    except (AlreadyCompiled, NotMeasurable, BudgetExceeded) as error:
+    except (AlreadyCompiled, NotMeasurable, BudgetExceeded, KnownDifference) as error:
         fail(name_options(error))
     except (IncompatibleStart, StartMissing) as error:
         error.args = (name_options(error),)
@@ -224,7 +234,7 @@ def name_options(error: BaseException) -> str:
         argument, value = match.groups()
         return f"{_flag_of(argument)} {value}" if value not in (None, "True") else _flag_of(argument)
 
-    return re.sub(r"`(\w+)(?:=(\w+))?`", as_option, str(error))
+    return re.sub(r'`(\w+)(?:="?(\w+)"?)?`', as_option, str(error))
 
 
 def _flag_of(argument: str) -> str:
@@ -238,6 +248,12 @@ VERBOSE = option("--verbose", is_flag=True, help="Also print the program's steps
 JSON = option("--json", "as_json", is_flag=True, callback=_hide_progress, help="Print one JSON document.")
 STEPS = option("--steps", type=COUNT, help="Train for this many steps. Default: the file's STEPS.")
 BATCH_SIZE = option("--batch-size", type=COUNT, help="Use this many samples per step. Default: the file's BATCH_SIZE.")
+ACCEPT = option(
+    "--accept",
+    type=click.Choice([kind.value for kind in Kind]),
+    multiple=True,
+    help="Train in spite of this known difference from the file's own training; repeatable.",
+)
 model_option = partial(option, "--out", type=OUTPUT_FILE, default=Path("model.safetensors"), show_default=True)
 threads_option = partial(option, "--threads", default=2, show_default=True, type=click.IntRange(1, MAX_THREADS))
 task_command = combine(TASK_ARGUMENT, NODE_URL, JSON)

@@ -23,6 +23,7 @@ from solvent.cli.task.local import capture_options, device_options, opened
 from solvent.cli.task.options import JSON, OUTPUT_FILE, SECTIONS, ExistingPath
 from solvent.ml import training
 from solvent.ml.progress import stage
+from solvent.ml.submitter.acceptance import read_accept, require_accepted
 from solvent.ml.submitter.inputs.local_start import choose_local_start
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.pricing.task_terms import cheapest_interval
@@ -53,6 +54,7 @@ class _Ending(NamedTuple):
 @option("--state", type=OUTPUT_FILE, help="Write the training state with the optimizer, for --continue.")
 @option("--certify", metavar="DIR", type=UserPath(), help="Write the model, its tokenizer and a certificate to DIR.")
 @option("--include-data", is_flag=True, help="Publish the training rows and first weights in DIR, for a replay.")
+@shared.ACCEPT
 @shared.start_options(shared.TaskOrStateType())
 @NODE_URL
 @JSON
@@ -75,6 +77,7 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
     batch_size = options.pop("batch_size")
     folder = options.pop("certify")
     include_data = options.pop("include_data")
+    accepted = read_accept(options.pop("accept"))
     start = shared.take(Start, options)  # the options that are left describe a model archive
     _validate_folder(folder, include_data, start)
     open_backend(device, threads)  # report a missing device before compiling
@@ -82,6 +85,7 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
         opened(program, steps=steps, batch_size=batch_size, archive=options) as bundle,
         redirect_stdout(sys.stderr) if as_json else nullcontext(),
     ):
+        require_accepted(bundle.refusals, accepted)
         bundle, course = choose_local_start(url, bundle, start)
         start_time = time.perf_counter()
         train = _train if folder is None else _train_as_task

@@ -13,7 +13,7 @@ import click
 from solvent.cli.commands import Command
 from solvent.cli.output import print_json, say
 from solvent.cli.suri import read_secret
-from solvent.cli.task.options import SECTIONS, paying_options, take_request, task_options
+from solvent.cli.task.options import ACCEPT, SECTIONS, paying_options, take_request, task_options
 from solvent.cli.task.report import offer_document, show_estimate
 from solvent.cli.task.run_steps import confirm_payment, explaining_resume, format_resume_command
 from solvent.client import Client
@@ -30,6 +30,7 @@ from solvent.ml.submitter.tasks.task_files import tasks_folder
 @click.command(cls=Command, sections=SECTIONS)
 @task_options
 @paying_options
+@ACCEPT
 @click.option(
     "--start-url",
     "start_urls",
@@ -56,7 +57,9 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
             require_public_name(called)
         allowlist = resolve_allowlist(client, request.readers, account_of(secret_key))
         sizes = options["steps"], options["batch_size"]
-        create = partial(Run.create, secret_key, client, file, SINGLE, request, public_name, *sizes)
+        create = partial(
+            Run.create, secret_key, client, file, SINGLE, request, public_name, *sizes, accept=options["accept"]
+        )
         run = create_within_budget(client, request, SINGLE, budget, create, public_name)
         maximum = fit_quote(run, budget, public_name)
         offer = run.quote.rounds[0][0].offer

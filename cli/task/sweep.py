@@ -33,6 +33,7 @@ from solvent.ml.workloads.sweep import Sweep
 )
 @shared.task_options
 @shared.paying_options
+@shared.ACCEPT
 @shared.model_option(help="Write the best model to this file, and a plot of all losses next to it as .svg.")
 def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out: Path, **options: Any) -> None:
     """Search FILE's hyperparameters by successive halving.
@@ -47,7 +48,7 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
     with Client(url) as client:
         plan = Sweep.parse(choices)
         sizes = options["steps"], options["batch_size"]
-        create = partial(Run.create, secret_key, client, file, plan, request, "", *sizes)
+        create = partial(Run.create, secret_key, client, file, plan, request, "", *sizes, accept=options["accept"])
         run = create_within_budget(client, request, plan, budget, create)
         _warn_if_unrankable(run)
         start_run(run, out, as_json, budget, options["yes"])

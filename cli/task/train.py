@@ -41,6 +41,7 @@ from solvent.ml.submitter.run import Run
 @option("--stop-below", "loss", type=click.FloatRange(0, min_open=True), help="Stop below this loss on the test set.")
 @shared.task_options
 @shared.paying_options
+@shared.ACCEPT
 @shared.model_option(help="Write the model to this file after every part.")
 @shared.threads_option(help="Threads for scoring the model.")
 def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **options: Any) -> None:
@@ -71,12 +72,14 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
             show_resumed(run, as_json)
         elif is_parallel:
             shards = Shards(options["shards"], options["rounds"], options["merging"], rule)
-            create = partial(Run.create, secret_key, client, file, shards, request, "", *sizes)
+            create = partial(
+                Run.create, secret_key, client, file, shards, request, "", *sizes, accept=options["accept"]
+            )
             run = create_within_budget(client, request, Single(), budget, create)  # one shard's price is a lower bound
             start_run(run, out, as_json, budget, options["yes"])
         else:
             plan = Parts(part_steps, rule)
-            create = partial(create_in_parts, secret_key, client, file, plan, request, *sizes)
+            create = partial(create_in_parts, secret_key, client, file, plan, request, *sizes, options["accept"])
             run = create_within_budget(client, request, plan, budget, create)
             start_run(run, out, as_json, budget, options["yes"])
         run.threads = threads

@@ -17,6 +17,10 @@ class InvalidRequest(SubmitterError):
     """The arguments are out of range, or conflict with each other or with the task file."""
 
 
+class KnownDifference(SubmitterError):
+    """The training would differ from its script, or may, and ``accept`` does not name that difference."""
+
+
 class AlreadyCompiled(SubmitterError):
     """A setting such as ``steps`` was given for a task that is already compiled."""
 

@@ -17,7 +17,7 @@ import secrets
 import shutil
 import tempfile
 import weakref
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import cached_property, partial
@@ -31,6 +31,7 @@ from solvent.extrinsics.arguments import require_seed
 from solvent.keys import ProxySeed, account_of, seed_of
 from solvent.machine.directories import data_path
 from solvent.ml.progress import stage
+from solvent.ml.submitter.acceptance import read_accept
 from solvent.ml.submitter.accounting.journal import (
     BEFORE_THE_RUN,
     DEFAULT_PRICED,
@@ -101,6 +102,7 @@ def submit(  # noqa: PLR0913 - what to train, and how to pay for it
     account: str | bytes | None = None,
     node: Client | str | None = None,
     public: bool = False,
+    accept: str | Iterable[str] = (),
 ) -> Run:
     """Start a run, and return it once its first tasks are on chain. Iterate over it, or call `Run.result`.
 
@@ -113,9 +115,11 @@ def submit(  # noqa: PLR0913 - what to train, and how to pay for it
     :param account: the secret of the account that pays; on a development chain ``//Submitter`` by default.
     :param node: a node's URL or a `Client`; by default ``SOLVENT_URL``, or the node on this machine.
     :param public: as in `solvent.train`.
+    :param accept: the known differences that you allow, as in `solvent.train`.
     :raises BudgetExceeded: before anything is paid, if the plan may cost more than the budget.
     :raises InvalidRequest: if the arguments conflict or are out of range, or the task would be published unasked.
     :raises CaptureFailed: if the task file does not compile.
+    :raises KnownDifference: if the task would differ from its file in a way that ``accept`` does not name.
     :raises TaskTooLarge: if the programs do not fit in a block.
     :raises IncompatibleStart: if the task to continue has not settled, or does not match.
     :raises ChainRefused: if the chain rejects a call.
@@ -135,7 +139,7 @@ def submit(  # noqa: PLR0913 - what to train, and how to pay for it
         if client is not node:
             owned.callback(client.close)
         require_consent(client, request)
-        create = partial(Run.create, secret_key, client, source, plan, request, name)
+        create = partial(Run.create, secret_key, client, source, plan, request, name, accept=accept)
         run = compile_within_budget(client, request, plan, limit, create, require_affordable)
         require_affordable(run)
         weakref.finalize(run, owned.pop_all().close)
@@ -188,12 +192,14 @@ class Run:
         steps: int | None = None,
         batch_size: int | None = None,
         former_name: str = "",
+        *,
+        accept: str | Iterable[str] = (),
     ) -> Run:
         """Compile a run without paying. Read its `quote`, then `start` it. A run that is never started is discarded.
 
         ``seed`` is the payer's secret key. ``steps`` and ``batch_size`` override the file's. ``former_name`` is a
-        second name by which the run can be opened. The rest is as in `submit`. Raises `InvalidRequest`, `CaptureFailed`
-        or `NotMeasurable`.
+        second name by which the run can be opened. The rest is as in `submit`. Raises `InvalidRequest`,
+        `CaptureFailed`, `KnownDifference` or `NotMeasurable`.
         """
         if not isinstance(plan, Plan) or not isinstance(plan.rule, Rule):
             raise InvalidRequest(f"`plan` is {plan!r}; it must be a plan, such as Parts(200, until=Rule(accuracy=0.9))")
@@ -201,7 +207,7 @@ class Run:
             request = replace(request, hosting=replace(request.hosting, folder=source))
         wait_for_own_workers(client)
         has_two_names = former_name not in ("", name)
-        compile_for = make_compiler(client, request, source, steps, batch_size)
+        compile_for = make_compiler(client, request, source, steps, batch_size, read_accept(accept))
 
         with ExitStack() as on_error:
             name, name_lock = patiently(client, partial(claim_name, name or suggest_name(source), client))

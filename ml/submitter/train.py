@@ -6,7 +6,7 @@ This module checks the arguments and connects. `solvent.ml.submitter.train_call.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
@@ -16,6 +16,7 @@ from solvent.errors import ClientError, NodeUnreachable
 from solvent.interception import TrainArguments, get_stand_in
 from solvent.ml.capture.host.user_code import find_users_error
 from solvent.ml.progress import breaking_silence
+from solvent.ml.submitter.acceptance import read_accept
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.engine.cache_limit import holding_weights
 from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, RunBusy
@@ -129,6 +130,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     include_data: bool = False,
     local: bool | str = False,
     public: bool = False,
+    accept: str | Iterable[str] = (),
     **variables: Unpack[Variables],
 ) -> Any:
     """Train ``model`` on the network or locally, load the trained weights into it, and return it.
@@ -183,10 +185,13 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         supported machine. A killed run resumes (docs/guides/local.md).
     :param public: lets everybody read the data and the model. A new task needs this or the ``request``'s ``readers``,
         except on a development chain at a loopback address.
+    :param accept: the name of a known difference from your own training that you allow, such as ``"padding"``, or a
+        list of names (docs/reference/models.md#known-differences). Adding one never pays for a training again.
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/reference/models.md); ``matmul="int8"`` for cheaper linear layers (docs/guides/int8.md);
         ``features`` and ``mapped`` (docs/guides/private-data.md).
     :raises BudgetExceeded: if the price exceeds ``budget``, or you decline it.
+    :raises KnownDifference: if the training would differ from your script in a way that ``accept`` does not name.
     :raises NoResult: if the task ends without a model, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
@@ -202,6 +207,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
 
     limit = None if budget is None else parse_solv(budget, "budget")
     request = with_consent(request, public)
+    accepted = read_accept(accept)
     objects = (model, loss, optimizer, data)
     loop, settings = _read_arguments(objects, validation, steps, epochs, variables)
     validate_one_process(optimizer, data)
@@ -224,7 +230,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
             require_consent_unless_resumable(client, request)
             payer = Payer(secret_key, client, request, limit, name)
             create_call = partial(TrainingCall, payer=payer, folder=contexts.enter_context(holding_weights()))
-        return run_stages(build_adapter(arguments, metrics, certified, create_call))
+        return run_stages(build_adapter(arguments, metrics, certified, partial(create_call, accepted=accepted)))
 
 
 def _read_arguments(

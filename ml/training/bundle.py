@@ -29,6 +29,7 @@ from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.halves import widen_halves
 from solvent.ml.progress import stage
 from solvent.ml.training.checkpoints.metric_log import list_reports
+from solvent.ml.training.differences import Difference, Kind
 from solvent.ml.training.environment import Environment
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.job import standalone_job
@@ -109,6 +110,7 @@ class ComparisonRecord:
     assumption: str = ""
     summary: str = ""
     loop: str = ""
+    refusals: Sequence[Difference] = ()
 
 
 class BundleRecord(Record):
@@ -354,6 +356,11 @@ class Bundle:
     def difference(self) -> str:
         """Return how many updates are known to differ from PyTorch's, and why; empty if none is."""
         return str(self._comparison().get("difference", ""))
+
+    @property
+    def refusals(self) -> list[Difference]:
+        """Return the differences from the user's own training that a training call refuses, unless it accepts them."""
+        return [Difference(Kind(kind), text) for kind, text in self._comparison().get("refusals", ())]
 
     @property
     def assumption(self) -> str:

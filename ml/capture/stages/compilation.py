@@ -18,6 +18,7 @@ from solvent.ml.training.bundle import (
     ProgramForms,
 )
 from solvent.ml.training.datasets.data import Dataset
+from solvent.ml.training.differences import Difference
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import encode
 from solvent.runtime.vm.program import Program
@@ -45,6 +46,8 @@ class Compilation:
     """The share of padding in the samples."""
     batches_note: str
     installed_state: InstalledState
+    refusals: list[Difference] = field(init=False, default_factory=list)
+    """The differences that a training call refuses. Later stages add theirs."""
     training: Trainable = field(init=False)
     """The user's step, as PyTorch runs it."""
     step_note: str = field(init=False)

@@ -74,6 +74,7 @@ def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -
             assumption=compilation.assumption,
             summary=compilation.summary,
             loop=config.loop_name if compilation.compared.is_loop else "",
+            refusals=compilation.refusals,
         )
         save_comparison(folder, comparison)
         # With local layers, a start tensor may be made from the secret map.

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
+from solvent.ml.submitter.acceptance import require_accepted
 from solvent.ml.submitter.accounting.journal import Journal, find_run
 from solvent.ml.submitter.engine.builder import Compile
 from solvent.ml.submitter.engine.cache_limit import prune_weights, read_limit
@@ -19,6 +20,7 @@ from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import log, patiently
 from solvent.ml.submitter.tasks.task_files import compile_into, settle_folder
 from solvent.ml.training import compiler_version
+from solvent.ml.training.differences import Kind
 from solvent.runtime.pallets.tasks import TASKS
 
 if TYPE_CHECKING:
@@ -33,6 +35,7 @@ def make_compiler(
     source: Source | TrainingConfig | Compile,
     steps: int | None,
     batch_size: int | None,
+    accepted: Collection[Kind],
 ) -> Compile:
     """Return the function that compiles the bundles of a new run. The arguments are those of `Run.create`."""
 
@@ -45,6 +48,7 @@ def make_compiler(
         cache_limit = read_limit()  # an invalid limit is reported before the long compilation
         compiled = compile_source(folder, shards, overrides)
         compiled.require_weights()
+        require_accepted(compiled.refusals, accepted)
         if shards == 1 and not overrides:  # otherwise the user has asked for other steps
             patiently(client, partial(require_known_first_step, client, compiled, request.start))
         if not compiled.is_whole:  # no refusal: one machine may pay, and the one with the secret fetch the result

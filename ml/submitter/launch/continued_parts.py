@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
 
-def create_in_parts(
+def create_in_parts(  # noqa: PLR0913 - as `Run.create`
     secret_key: bytes,
     client: Client,
     source: Source,
@@ -26,9 +27,10 @@ def create_in_parts(
     request: Request,
     steps: int | None = None,
     batch_size: int | None = None,
+    accept: Iterable[str] = (),
 ) -> Run:
     """Create a run in parts. A part of the same schedule that it continues, settled or not, is its first task."""
-    run = Run.create(secret_key, client, source, plan, request, steps=steps, batch_size=batch_size)
+    run = Run.create(secret_key, client, source, plan, request, steps=steps, batch_size=batch_size, accept=accept)
     start = request.start
     base_id = start.base
     if base_id is None or start.continues is None or start.first_step is not None:

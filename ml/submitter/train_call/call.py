@@ -69,6 +69,7 @@ from solvent.ml.submitter.train_call.user_objects import (
     warn_of_difference,
 )
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.differences import Kind
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
 from solvent.terminal import print_line
@@ -124,6 +125,8 @@ class Call(ABC):
     """Whether the model holds a checkpoint. Its weights then identify the training, as those of an earlier task do."""
     certified: CertifiedFolder = field(default_factory=CertifiedFolder)
     """Where the result is written."""
+    accepted: frozenset[Kind] = frozenset()
+    """The known differences that the user allows."""
     is_trainer: bool = False
     """Whether a library's loop trains the model."""
     script_seed: int | None = field(init=False, default=None)

@@ -42,6 +42,7 @@ from solvent.ml.submitter.train_call.reuse.seeds import derive_task_seed
 from solvent.ml.submitter.train_call.reuse.stored_tasks import LOST, decode_spec, read_live_task, write_fingerprint
 from solvent.ml.submitter.train_call.trainers.division import divide_loop, has_stops_of
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.differences import Kind
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.names import is_name
@@ -186,7 +187,7 @@ def _create_run(payer: Payer, requested: RequestedTraining, sent: EarlierTask | 
     identity = requested.identity
     source = _choose_bundle(requested)
     create = partial(Run.create, payer.secret_key, payer.client, source, identity.plan, requested.request)
-    run = create(requested.name, former_name=requested.former_name)
+    run = create(requested.name, former_name=requested.former_name, accept=Kind)  # `run_stages` has checked
     task_seed = derive_task_seed(identity.fingerprint)
     if task_seed is not None:  # in the request, it would change the training's identity and make parts wait
         run.journal.seed = task_seed

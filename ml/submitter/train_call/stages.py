@@ -13,6 +13,7 @@ from typing import Any
 
 from solvent.interception import TrainArguments
 from solvent.ml.capture.host.frame_stack import with_large_frame_stack
+from solvent.ml.submitter.acceptance import require_accepted
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.run import Run
@@ -95,6 +96,8 @@ def _open_paid(adapter: Adapter) -> tuple[Run, UserObjects]:
     requested = _identify(adapter, objects)
     if adapter.question and not requested.is_paid:
         raise InvalidRequest(adapter.question)
+    if not requested.is_paid:
+        require_accepted(requested.identity.bundle.refusals, adapter.call.accepted)
     adapter.adopt(requested.objects, requested.identity.bundle)
 
     # 4. Price. If an earlier call has paid for this training, its run is reopened instead. A new run writes its journal
@@ -106,6 +109,7 @@ def _open_locally(adapter: Adapter, call: LocalCall) -> tuple[LocalRun, UserObje
     """Describe and compile. Nothing is priced, and the digest of the inputs and the seed identifies the run."""
     objects = adapter.describe()
     compiled = compile_training(call, objects)
+    require_accepted(compiled.bundle.refusals, call.accepted)
     adapter.adopt(objects, compiled.bundle)
     return call.open_run(objects, compiled), objects
 

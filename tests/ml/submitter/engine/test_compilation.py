@@ -45,7 +45,7 @@ def test_a_run_names_the_secret_that_its_machine_lacks(
 
     def open_run(source: Path, plan: Plan) -> Bundle:
         warnings.clear()
-        compile_for = compilation.make_compiler(client, DEFAULT_REQUEST, source, None, None)
+        compile_for = compilation.make_compiler(client, DEFAULT_REQUEST, source, None, None, ())
         return make_builder(plan, client, tmp_path / f"run of {source.name}", DEFAULT_REQUEST, compile_for).bundle
 
     assert (open_run(with_secret, Parts()).is_whole, warnings) == (True, [])
