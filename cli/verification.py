@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from solvent.certificates import InvalidCertificate, NotChecked, Verified, verify_folder
-from solvent.certificates.claims import COMPUTATION, TRAINING, Standing, decide_verdict
+from solvent.certificates.claims import COMPUTATION, TRAINING, WEIGHTS, Standing, decide_verdict
 from solvent.certificates.findings import Findings
 from solvent.certificates.folder import INPUTS_FOLDER
 from solvent.certificates.standings import has_training, is_fine_tuned
@@ -46,19 +46,48 @@ class Verification:
 
     @property
     def reservation(self) -> str:
-        """What follows the title of a folder that is not confirmed, or that only a replay has verified."""
-        findings = self.findings
-        if self.verdict == "verified" and not findings.is_anchored:
-            is_trained = self.verified is not None and has_training(self.verified.certified)
-            exception = ", except what you allowed" if findings.doubts else ""  # any other doubt is not verified
-            return f"its programs, on its stated inputs, give these {'files' if is_trained else 'scores'}{exception}"
-        if self.verdict != "unconfirmed":
+        """What follows the title: the scope of a verified folder, or why it is not confirmed, and what was accepted."""
+        if self.verified is None:
             return ""
-        if findings.is_anchored:
-            return "its weights are certified, but something else in it, or a check that you asked for, is in doubt"
-        if findings.unreplayed:
-            return "without a chain that you trust, only a complete replay can verify it"
-        return "the replay matched, but something else in the folder, or a check that you asked for, is in doubt"
+        clauses = _describe_scope(self.verified) if self.verified.ok else _describe_doubts(self.findings)
+        summaries = dict.fromkeys(f"{one.name} ({one.summary})" for one in self.findings.accepted)
+        return "; ".join([*clauses, *([f"you accepted {', '.join(summaries)}"] if summaries else [])])
+
+
+def _describe_scope(verified: Verified) -> Iterator[str]:
+    findings = verified.findings
+    standings = {claim.subject: claim.standing for claim in findings.claims}
+    is_trained = has_training(verified.certified)
+    exception = ", except what you allowed" if findings.doubts else ""  # any other doubt is not verified
+    if not findings.trusts_chain:
+        yield f"its programs, on its stated inputs, give these {'files' if is_trained else 'scores'}{exception}"
+        return
+    if not is_trained:
+        yield f"the chain that you named settled an evaluation of these weights, but no training{exception}"
+    elif standings[COMPUTATION] is Standing.CHECKED:
+        yield f"its programs, on its stated inputs, give these weights{exception}"
+    else:
+        yield f"the chain that you named settled these weights{exception}"
+        is_unknown = any(task.is_audited and task.replays is None for task in verified.certified.lineage.values())
+        yield "you did not replay their training" + (", and its verifiers are unknown" if is_unknown else "")
+    if any(standings[score.path] is Standing.PUBLISHER for score in verified.scores):
+        yield "a score is the publisher's word"
+
+
+def _describe_doubts(findings: Findings) -> Iterator[str]:
+    summaries = dict.fromkeys(objection.summary for objection in findings.unaccepted)
+    yield from summaries
+    if not findings.is_anchored and findings.unreplayed:
+        yield "without a chain that you trust, only a complete replay can verify it"
+    elif summaries:
+        if findings.has_doubts or findings.unreplayed:
+            yield "something else in it, or a check that you asked for, is in doubt too"
+    elif not findings.trusts_chain:
+        yield "the replay matched, but something else in the folder, or a check that you asked for, is in doubt"
+    elif findings.get_claim(WEIGHTS).standing is Standing.PUBLISHER:
+        yield "not all of its weights are certified"
+    else:
+        yield "its weights are certified, but something else in it, or a check that you asked for, is in doubt"
 
 
 def run_verification(
@@ -81,10 +110,16 @@ def run_verification(
         if genesis or checkpoint or url:
             with Client(url) if url else nullcontext() as client:
                 verified = verify_folder(
-                    folder, genesis, checkpoint, client, allow=options.allowed, accept_unconfirmed=True
+                    folder,
+                    genesis,
+                    checkpoint,
+                    client,
+                    allow=options.allowed,
+                    accept=options.accept,
+                    accept_unconfirmed=True,
                 )
         else:
-            verified = verify_unanchored(folder, options.allowed)
+            verified = verify_unanchored(folder, options.allowed, options.accept)
         findings = verified.findings
         if options.source or options.replay or options.spot_check:
             with findings.doubting_errors():  # a check that cannot run leaves the weights certified
@@ -112,7 +147,9 @@ def list_further_options(verified: Verified, options: Options, hub_base: str = "
     :param hub_base: the base model to suggest for a replay, if the reader can download it.
     """
     further = _list_open_checks(verified, options, hub_base)
-    needs_replay = further and not verified.findings.is_anchored and "--replay" not in further
+    findings = verified.findings
+    has_lifted = len(findings.objections) > len(findings.accepted) + len(findings.unaccepted)
+    needs_replay = further and (has_lifted or not findings.is_anchored) and "--replay" not in further
     return [*further, "--replay", "all"] if needs_replay else further
 
 
@@ -131,7 +168,7 @@ def _list_open_checks(verified: Verified, options: Options, hub_base: str) -> li
         return ["--replay", "all", *(["--base", base] if base else [])]
 
     needs_file = not has_task_file and (has_open_score or (is_trained and TRAINING in is_open))
-    is_unreplayed = (is_trained and COMPUTATION in is_open) or bool(verified.findings.unreplayed)
+    is_unreplayed = (is_trained and COMPUTATION in is_open) or any(map(verified.findings.needs_replay, is_open))
     needs_replay = is_unreplayed and is_exact and options.replay != "all"
     needs_all_rows = has_open_score and options.spot_check is not None
     if not (needs_file or needs_replay or needs_all_rows):

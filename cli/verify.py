@@ -17,9 +17,10 @@ from solvent.certificates import Unconfirmed, Verified
 from solvent.certificates.claims import decide_verdict, render_claim
 from solvent.certificates.evidence import count, quote, show_hash
 from solvent.certificates.findings import Findings
+from solvent.certificates.objections import NAMES
 from solvent.certificates.pools import render_drawn
 from solvent.certificates.redirects import is_hub_name
-from solvent.certificates.report import format_claims, format_list, format_summary
+from solvent.certificates.report import format_claims, format_list, format_summary, list_warnings
 from solvent.certificates.scores import count_texts, render_score
 from solvent.certificates.verifying import claims_chain
 from solvent.cli.commands import Command
@@ -63,7 +64,7 @@ def _parse_replay(context: click.Context, option: click.Parameter, text: str | N
 
 
 SECTIONS = {
-    "What to trust": ("--genesis", "--checkpoint", "--url", "--allow"),
+    "What to trust": ("--genesis", "--checkpoint", "--url", "--allow", "--accept"),
     "Further checks": ("--task", "--spot-check", "--replay", "--data", "--base", "--threads"),
 }
 
@@ -83,6 +84,15 @@ SECTIONS = {
     metavar="NAME",
     multiple=True,
     help="Accept this file, by its path in DIR, although the certificate does not cover it. Repeat for each file.",
+)
+@click.option(
+    "--accept",
+    metavar="NAME",
+    multiple=True,
+    type=click.Choice(NAMES),
+    help="Accept a finding that leaves DIR unconfirmed. Repeat for each. other-training: other steps, batch size or "
+    "seed than --task has. overlap: a score's rows are training rows. development: anybody can sign the chain's "
+    "blocks. old-block: the trusted block is older than the unbonding period. unaudited: no independent audit.",
 )
 @click.option(
     "--task",
@@ -144,8 +154,8 @@ def command(
     workers, name it with --genesis, --checkpoint or --url. Only --url and a hub name as --base use the network.
     --replay needs the extra [replay], and --task and --spot-check need [ml].
 
-    Exits with 0 if DIR is verified, with 3 if something that is present or was asked for is not confirmed, with 1 if
-    a claim is false, with 4 if nothing could be checked, and with 130 after Ctrl-C.
+    Exits with 0 if DIR is verified, with 3 if something that is present or was asked for is not confirmed or not
+    accepted, with 1 if a claim is false, with 4 if nothing could be checked, and with 130 after Ctrl-C.
     """
     is_anchored = bool(genesis or checkpoint or url)
     if not is_anchored and not inputs["replay"] and claims_chain(folder):
@@ -177,6 +187,7 @@ def command(
         trusted = {"--genesis": genesis and show_hash(genesis), "--checkpoint": checkpoint and show_hash(checkpoint)}
         given = [word for name, value in (trusted | {"--url": url}).items() if value for word in (name, str(value))]
         given += [word for name in allow for word in ("--allow", name)]
+        given += [word for name in options.accept for word in ("--accept", name)]
         hub_base = suggest_base(verified, has_tried_replay=options.replay == "all")
         further = list_further_options(verified, options, hub_base)
         source = inputs["source"]
@@ -185,7 +196,7 @@ def command(
         join = subprocess.list2cmdline if sys.platform == "win32" else shlex.join  # cmd.exe has no single quotes
         command_line = join(["solvent", "verify", str(folder), *given, *further])
         say(
-            _format_verdict(folder, outcome),
+            format_verdict(folder, outcome),
             *format_summary(outcome.findings),
             *(_format_details(outcome.findings) if verbose else []),
             *(format_list("Published rows", _show_rows(verified)) if verbose else []),
@@ -195,7 +206,8 @@ def command(
     sys.exit(EXIT_CODES[outcome.verdict])
 
 
-def _format_verdict(folder: Path, outcome: Verification) -> str:
+def format_verdict(folder: Path, outcome: Verification) -> str:
+    """Return the first line of a report."""
     line = f"{TITLES[outcome.verdict]} {_show_folder(folder)}"
     return f"{line}: {outcome.reservation}" if outcome.reservation else line
 
@@ -217,7 +229,7 @@ def _print_error(folder: Path, outcome: Verification, as_json: bool) -> None:
         )
     else:
         table = [*format_claims(claims), *format_list("Not confirmed", outcome.findings.unconfirmed)]
-        say(_format_verdict(folder, outcome), *(["", *table, ""] if claims else []))
+        say(format_verdict(folder, outcome), *(["", *table, ""] if claims else []))
         say(f"Error: {outcome.error}", err=True)
 
 
@@ -262,6 +274,7 @@ def build_document(verified: Verified) -> dict[str, Any]:
     document = {
         "ok": verified.ok,
         "verdict": decide_verdict(verified.claims),
+        "accepted": verified.accepted,
         "task": show_hash(certified.last.id),
         "root": show_hash(certified.last.task.final_root),
         "local": certified.is_local,
@@ -284,7 +297,7 @@ def build_document(verified: Verified) -> dict[str, Any]:
         "claims": [render_claim(claim) for claim in verified.claims],
         "established": verified.findings.established,
         "assumed": verified.findings.assumed,
-        "warnings": verified.findings.warnings,
+        "warnings": list_warnings(verified.findings),
         "unconfirmed": verified.findings.unconfirmed,
     }
     if not verified.ok:  # programs read this key whenever ``ok`` is false

@@ -133,13 +133,14 @@ class SolventLM(HFLM):  # type: ignore[misc]
         genesis: bytes | None = None,
         *,
         spot_check: int | None = None,
+        accept: Collection[str] = (),
         **options: Any,
     ) -> SolventLM:
         """Return a model that answers from a folder's certified results. It needs no node, and pays nothing.
 
         The harness's requests must have the root of a certified evaluation, and the folder's model must compile to its
         program. Otherwise running a task raises `InvalidCertificate`. The results then rest on the workers. If they are
-        only the publisher's word, as with a private evaluation, running a task warns.
+        only the publisher's word, as after a spot check of some rows, running a task warns.
 
         Nothing is generated: each prompt needs a certified text that reaches the request's stop.
 
@@ -147,12 +148,15 @@ class SolventLM(HFLM):  # type: ignore[misc]
             its tasks and scores are replayed first. The folder must then have their inputs.
         :param spot_check: instead of compiling, run so many random rows of each evaluation in PyTorch. That also works
             with other versions of the libraries.
+        :param accept: the findings that you accept, as in `solvent.verify_folder`. A private evaluation needs
+            ``"unaudited"``.
         :param options: those of ``HFLM`` that the first run had, such as ``max_length``.
         :raises InvalidCertificate: if the folder is not verified.
         """
         if spot_check is not None and spot_check < 1:
             raise InvalidRequest(f"`spot_check` is {spot_check}; it must be 1 or more")
-        verified = verify_by_replay(Path(folder)) if genesis is None else verify_folder(Path(folder), genesis)
+        verify = verify_by_replay if genesis is None else partial(verify_folder, genesis=genesis)
+        verified = verify(Path(folder), accept=accept)
         options = {"tokenizer": str(verified.folder.absolute()), **options}
         model = cls(load_with_library(verified), budget=0, **options)
         model._answer = partial(_read_certified, verified, spot_check)

@@ -24,6 +24,7 @@ class Options:
     allowed: Collection[str] = ()
     threads: int = 1
     arguments: tuple[str, ...] = ()
+    accept: Collection[str] = ()
 
     @property
     def rows(self) -> Path | None:

@@ -212,7 +212,7 @@ class _FolderReplay:
         return [score for score in self._verified.scores if self._is_open(score.path)]
 
     def _is_open(self, path: str) -> bool:
-        if path in self._findings.unreplayed:  # neither --allow nor a check up to rounding stands in for its replay
+        if self._findings.needs_replay(path):  # neither --allow nor a check up to rounding stands in for its replay
             return True
         return path not in self._options.allowed and self._findings.get_claim(path).standing is not Standing.CHECKED
 
@@ -234,7 +234,7 @@ class _FolderReplay:
         has_other_task = self._has_score or (self._is_trained and self._options.source is not None)
         has_other_data = self._options.data is not None and not self._inputs.is_data_of(score.task)
         if not has_other_task and not has_other_data:
-            advice = "" if score.path in self._findings.unreplayed else f" To leave it out, pass --allow {score.path}."
+            advice = "" if self._findings.needs_replay(score.path) else f" To leave it out, pass --allow {score.path}."
             self._findings.doubt(score.path, reason + advice)
         elif not any(doubt.subject == score.path for doubt in self._findings.doubts):
             self._findings.warnings.append(reason)

@@ -219,7 +219,7 @@ def report_training(verified: Verified, training: Retraining) -> None:
         outcome = f"{scope} gave the certified checkpoints bit for bit."
     has_stand_in = any(task.spec.base or task.origins for task in training.first_tasks)
     if training.is_whole and not has_stand_in and not uncertified:
-        if not findings.is_anchored:
+        if not findings.trusts_chain:
             findings.record_replay(WEIGHTS)
             findings.record(WEIGHTS, Standing.CHECKED, "your replay ends in them")
         elif not findings.has_doubts:

@@ -18,6 +18,7 @@ def verify_by_replay(
     base: Path | str | None = None,
     allow: Collection[str] = (),
     threads: int | None = None,
+    accept: Collection[str] = (),
     accept_unconfirmed: bool = False,
 ) -> Verified:
     """Verify a folder by computing all its tasks and scores again, as ``solvent verify --replay all`` does.
@@ -35,7 +36,7 @@ def verify_by_replay(
         allowed=allowed,
         threads=threads or min(count_cores(), MAX_THREADS),
     )
-    verified = verify_unanchored(Path(folder), allowed)
+    verified = verify_unanchored(Path(folder), allowed, accept)
     with verified.findings.doubting_errors():
         answer_options(verified, options)
     if not verified.ok and not accept_unconfirmed:

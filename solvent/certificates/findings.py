@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Set
 from contextlib import contextmanager
 from dataclasses import dataclass, field, fields
-from functools import cache
+from functools import cache, partial
 from itertools import groupby, starmap
 
 from solvent.amounts import show_amount
 from solvent.certificates.claims import (
+    COMPUTATION,
     CONFIGURATION,
     TRAINING,
     WEIGHTS,
@@ -23,10 +24,11 @@ from solvent.certificates.claims import (
 from solvent.certificates.evidence import InvalidCertificate, NotChecked, quote, show_hash
 from solvent.certificates.evidence import count as count
 from solvent.certificates.finality import Chain
+from solvent.certificates.objections import AGAINST_CHAIN, AGAINST_WITNESSES, DEVELOPMENT, UNAUDITED, Objection
 from solvent.certificates.pools import describe_pool, describe_replaced, is_narrow
 from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.redirects import ADAPTER_CONFIG, read_base_name
-from solvent.certificates.standings import RETRIES, check_certificate, has_training, list_vouched
+from solvent.certificates.standings import RETRIES, check_certificate, explain_unvouched, has_training, list_vouched
 from solvent.certificates.steps import UpdateEnds, count_updates, show_sizes, show_steps
 from solvent.certificates.weights import Weights, is_partly_local
 from solvent.formats.four_bit import describe_quantization
@@ -72,8 +74,8 @@ OUTDATED_FORMAT = (
 class Findings:
     """The result of a verification. Mutable: further checks add to it.
 
-    The ``checks`` and ``doubts`` give the `claims`. The sentences in ``established`` and ``assumed`` are their details.
-    A stranger's text appears only as `quote` formats it.
+    The ``checks``, ``doubts`` and ``objections`` give the `claims`. The sentences in ``established`` and ``assumed``
+    are their details. A stranger's text appears only as `quote` formats it.
     """
 
     established: list[str] = field(default_factory=list)
@@ -85,12 +87,43 @@ class Findings:
     """Whether the reader has named the chain. If not, no claim stands as its word, or as its workers'."""
     unreplayed: dict[str, str] = field(default_factory=dict)
     """By subject, the doubts about what no trusted chain has witnessed. Only `record_replay` removes one."""
+    objections: list[Objection] = field(default_factory=list)
+    accept: frozenset[str] = frozenset()
+    """The names of the objections that the reader accepts."""
+    replayed: set[str] = field(default_factory=set)
+    """The subjects that `record_replay` was given."""
 
     @property
     def claims(self) -> list[Claim]:
         """What the folder claims, each with its standing."""
-        checks = self.checks if self.is_anchored else [*map(distrust_chain, self.checks)]
-        return list_claims(checks, [*self.doubts, *starmap(Doubt, self.unreplayed.items())])
+        checks = self.checks if self.trusts_chain else [*map(distrust_chain, self.checks)]
+        objected = (Doubt(objection.subject, objection.advice) for objection in self.unaccepted)
+        return list_claims(checks, [*self.doubts, *starmap(Doubt, self.unreplayed.items()), *objected])
+
+    @property
+    def trusts_chain(self) -> bool:
+        """Whether the reader has named the chain, and has accepted any way in which its blocks may be forged."""
+        names = {objection.name for objection in self.objections}
+        return self.is_anchored and (names - self.accept).isdisjoint(AGAINST_CHAIN)
+
+    @property
+    def accepted(self) -> list[Objection]:
+        """The objections that the verdict leaves out only because the reader accepts them."""
+        return [objection for objection in self._list_unlifted() if objection.name in self.accept]
+
+    @property
+    def unaccepted(self) -> list[Objection]:
+        """The objections that keep the folder from being verified."""
+        return [objection for objection in self._list_unlifted() if objection.name not in self.accept]
+
+    def _list_unlifted(self) -> list[Objection]:
+        computed = self.replayed | {check.subject for check in self.checks if check.standing is Standing.CHECKED}
+        return [one for one in self.objections if one.name not in AGAINST_WITNESSES or one.subject not in computed]
+
+    def needs_replay(self, subject: str) -> bool:
+        """Return whether a claim has no witness that the reader trusts, and was not computed again."""
+        is_objected = any(one.subject == subject and one.name in AGAINST_WITNESSES for one in self.unaccepted)
+        return is_objected or subject in self.unreplayed
 
     @property
     def has_doubts(self) -> bool:
@@ -100,7 +133,7 @@ class Findings:
     @property
     def unconfirmed(self) -> list[str]:
         """The reasons that keep the folder from being verified."""
-        return [reason for claim in self.claims for reason in claim.unconfirmed]
+        return list(dict.fromkeys(reason for claim in self.claims for reason in claim.unconfirmed))
 
     def get_claim(self, subject: str) -> Claim:
         """Return the claim with this subject, which must have been checked or doubted."""
@@ -117,6 +150,7 @@ class Findings:
     def record_replay(self, subject: str) -> None:
         """Record that this machine has computed all of a claim again, and got the folder's bits."""
         self.unreplayed.pop(subject, None)
+        self.replayed.add(subject)
 
     def refute(self, error: InvalidCertificate) -> None:
         """Record that a check found a claim false."""
@@ -125,6 +159,10 @@ class Findings:
     def doubt(self, subject: str, reason: str) -> None:
         """Record why a claim is not confirmed."""
         self.doubts.append(Doubt(subject, reason))
+
+    def object_to(self, subject: str, name: str, summary: str, reason: str) -> None:
+        """Record an `Objection` to a claim."""
+        self.objections.append(Objection(name, subject, summary, reason))
 
     @contextmanager
     def doubting_errors(self) -> Iterator[None]:
@@ -163,6 +201,7 @@ class Findings:
         self.checks += more.checks
         self.doubts += more.doubts
         self.unreplayed |= more.unreplayed
+        self.objections += more.objections
 
 
 def describe_training(
@@ -183,7 +222,9 @@ def describe_training(
     if findings.is_anchored:
         findings.established += _establish(certified, weights, ends)
         findings.assumed[:0] = _assume(certified)
-        findings.warnings = [*_warn_of_chain(certified.require_chain()), *findings.warnings, *_warn_of_tasks(certified)]
+        findings.warnings += _warn_of_tasks(certified)
+        findings.objections += object_to_chain(certified.require_chain(), COMPUTATION)
+        findings.objections += _object_to_audits(certified)
     return findings
 
 
@@ -384,11 +425,45 @@ def describe_trust_in_workers(certified: Certified) -> Iterator[str]:
         yield "The submitter's choice of workers was fair: nobody else could audit or challenge a private task."
 
 
-def _warn_of_chain(chain: Chain) -> Iterator[str]:
+def object_to_chain(chain: Chain, subject: str) -> Iterator[Objection]:
+    """Yield an objection to a claim if its chain's signatures prove nothing."""
     if chain.is_development:
-        yield "This is a development chain. One party controls it, so it proves nothing about independence."
+        reason = "This is a development chain. Whoever runs one can settle anything on it."
+        yield Objection(DEVELOPMENT, subject, "it is from a development chain", reason)
     elif chain.has_known_keys:
-        yield "This network began with publicly known keys among its validators. Anybody can sign with those."
+        reason = "This network began with publicly known keys among its validators. Anybody can sign with those."
+        yield Objection(DEVELOPMENT, subject, "its chain has publicly known keys", reason)
+
+
+def _object_to_audits(certified: Certified) -> Iterator[Objection]:
+    lineage = list(certified.lineage.values())
+    # A reduced certificate shows that a public task was audited, but not by whom. That is only a warning.
+    known = [task for task in lineage if task.is_private or task.replays is not None or not task.is_audited]
+    if unvouched := [task for task in known if not list_vouched(task)]:
+        cause = explain_unvouched(unvouched[0])
+        example = ", such as one where" if len(unvouched) > 1 else ":"
+        reason = f"No independent verifier audited {_name_tasks(unvouched, certified)}{example} {cause}."
+        yield Objection(UNAUDITED, COMPUTATION, "no independent verifier audited it", reason)
+    yield from object_to_pools(lineage, COMPUTATION)
+
+
+def object_to_pools(tasks: Iterable[SettledTask], subject: str) -> Iterator[Objection]:
+    """Yield an objection to a claim for each of its tasks whose pool had under half of the stake."""
+    for task in tasks:
+        if task.drawn and is_narrow(task.drawn.pool):
+            pool = describe_pool(task.drawn.pool, task.spec, task.on_chain.estimate, task.is_pool_upper_bound)
+            reason = (
+                f"Under half of all verifier stake could audit task {show_hash(task.id[:8])}, so a small stake may "
+                f"have supplied its verifiers. {pool}"
+            )
+            yield Objection(UNAUDITED, subject, "its verifiers came from a narrow pool", reason)
+
+
+def _name_tasks(chosen: list[SettledTask], certified: Certified) -> str:
+    total = len(certified.lineage)
+    if len(chosen) < total:
+        return f"{len(chosen):,} of the {total:,} tasks"
+    return "the task" if total == 1 else f"all {total:,} tasks"
 
 
 def _warn_of_format(weights: Weights) -> Iterator[str]:
@@ -403,20 +478,13 @@ def _warn_of_format(weights: Weights) -> Iterator[str]:
 
 def _warn_of_tasks(certified: Certified) -> Iterator[str]:
     lineage = list(certified.lineage.values())
-
-    def which(chosen: list[SettledTask]) -> str:
-        if len(chosen) < len(lineage):
-            return f"{len(chosen):,} of the {len(lineage):,} tasks"
-        return "the task" if len(lineage) == 1 else f"all {len(lineage):,} tasks"
-
+    which = partial(_name_tasks, certified=certified)
     # Anybody can continue a public task, leave its weights as they are, and fix another configuration for them.
     if foreign := [settled for settled in lineage if settled.on_chain.submitter != certified.last.on_chain.submitter]:
         yield (
             f"Other accounts than the last task's submitter submitted {which(foreign)}. They do not vouch for this "
             "folder's weights, configuration or tokenizer."
         )
-    if unaudited := [settled for settled in lineage if not settled.is_audited]:
-        yield f"No verifier audited {which(unaudited)}."
     if unknown := [task for task in lineage if task.is_audited and task.drawn is None]:
         yield (
             f"The pool of verifiers is unknown for {which(unknown)}, and may have had under half of all verifier "
@@ -439,22 +507,14 @@ def _warn_of_tasks(certified: Certified) -> Iterator[str]:
 
 
 def warn_of_pools(lineage: Iterable[SettledTask]) -> Iterator[str]:
-    """Yield a warning for each task whose pool had under half of the stake, or less than it required, and for each
-    whose verifiers were replaced. Yield one for all whose pools are only upper bounds."""
+    """Yield a warning for each task whose pool had less stake than it required, and for each whose verifiers were
+    replaced. Yield one for all whose pools are only upper bounds."""
     lineage = list(lineage)
     yield from _warn_of_upper_bounds([task for task in lineage if task.drawn and task.recomputes])
     for task in lineage:
         if task.replaced:
             yield f"For task {show_hash(task.id[:8])}, {describe_replaced(task.replaced)}"
-        if task.drawn is None:
-            continue
-        if is_narrow(task.drawn.pool):
-            pool = describe_pool(task.drawn.pool, task.spec, task.on_chain.estimate, task.is_pool_upper_bound)
-            yield (
-                f"Under half of all verifier stake could audit task {show_hash(task.id[:8])}, so a small stake may "
-                f"have supplied its verifiers. {pool}"
-            )
-        if task.drawn.waited_out:
+        if task.drawn and task.drawn.waited_out:
             yield (
                 f"Task {show_hash(task.id[:8])} required a pool with {show_amount(task.drawn.required, 'up')} of "
                 "verifier stake. Less was available, and it was audited by the verifiers that were there."

@@ -64,7 +64,8 @@ def verify_scores(
             continue
         scores.append(score)
         findings.extend(describe_score(score, publisher, anchor.is_named))
-        findings.extend(Findings(assumed=trust.assumed, warnings=trust.warnings))
+        objections = [replace(objection, subject=path) for objection in trust.objections]
+        findings.extend(Findings(assumed=trust.assumed, warnings=trust.warnings, objections=objections))
     return scores
 
 

@@ -24,8 +24,14 @@ def format_summary(findings: Findings) -> list[str]:
         *format_claims(claims),
         *(line for caveat in list_caveats(findings) for line in ("", caveat)),
         *format_list("Not confirmed", findings.unconfirmed),
-        *format_list("Warnings", findings.warnings),
+        *format_list("Warnings", list_warnings(findings)),
     ]
+
+
+def list_warnings(findings: Findings) -> list[str]:
+    """Return what the reader has accepted, and then the warnings."""
+    accepted = dict.fromkeys(f"You accepted {objection.name}: {objection.reason}" for objection in findings.accepted)
+    return [*accepted, *findings.warnings]
 
 
 def list_caveats(findings: Findings) -> list[str]:
@@ -63,6 +69,6 @@ def rests_on_workers(claims: Sequence[Claim]) -> bool:
 
 def rests_on_replay(findings: Findings) -> bool:
     """Return whether a reader must be told that nothing but a replay has verified a folder."""
-    if findings.is_anchored or decide_verdict(findings.claims) != "verified":
+    if findings.trusts_chain or decide_verdict(findings.claims) != "verified":
         return False
     return findings.get_claim(TRAINING).standing is not Standing.CHECKED

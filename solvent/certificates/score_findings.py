@@ -6,8 +6,9 @@ from dataclasses import replace
 
 from solvent.certificates.claims import Check, Standing
 from solvent.certificates.evidence import count, quote, show_hash
-from solvent.certificates.findings import Findings, warn_of_pools
+from solvent.certificates.findings import Findings, object_to_chain, object_to_pools, warn_of_pools
 from solvent.certificates.metrics import show_metrics
+from solvent.certificates.objections import UNAUDITED
 from solvent.certificates.scores import TEXTS_DATASET, UNNAMED, Score, name_texts
 from solvent.certificates.standings import explain_unvouched, list_vouched
 from solvent.runtime.crypto import to_ss58
@@ -66,8 +67,11 @@ def _describe_settlement(score: Score) -> Findings:
         f"{show_metrics(score.shown_metrics)}, for program {show_hash(spec.program)}, these weights (root "
         f"{show_hash(score.weights_root)}) and {count(score.rows, 'row')} with the root {show_hash(spec.data.root)}."
     )
+    findings.objections += object_to_chain(score.certified.require_chain(), score.path)
+    findings.objections += object_to_pools([task], score.path)
     if not is_vouched(score):
-        findings.warnings.append(f"No workers vouch for all of {name_score(score)}: {explain_unvouched(task)}.")
+        reason = f"No workers vouch for all of {name_score(score)}: {explain_unvouched(task)}."
+        findings.object_to(score.path, UNAUDITED, "no independent verifier audited all of a score", reason)
     elif task.on_chain.submitter == task.on_chain.solver:
         findings.warnings.append(f"The submitter's own account computed {name_score(score)}.")
     if task.is_audited and task.drawn is None:
@@ -106,7 +110,7 @@ def name_score(score: Score) -> str:
 
 def advise_skipping(findings: Findings, score: Score) -> str:
     """Return a sentence to append to a doubt. A score without a trusted chain still needs its replay."""
-    if score.path in findings.unreplayed:
+    if findings.needs_replay(score.path):
         return f" To only replay it, pass --allow {score.path} and --replay all."
     return f" To leave it unchecked, pass --allow {score.path}."
 

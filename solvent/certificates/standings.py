@@ -16,7 +16,7 @@ from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import tasks
 
 RETRIES = "A dishonest publisher could run its own workers, and repeat a task until its own verifier is drawn."
-UNAUDITED = "it ran without a chain"
+CHAINLESS = "it ran without a chain"
 
 
 def has_training(certified: Certified) -> bool:
@@ -77,7 +77,7 @@ def list_vouched(task: SettledTask) -> set[int]:
 def explain_unvouched(task: SettledTask) -> str:
     """Say why `list_vouched` lacks segments of a task."""
     if task.is_local:
-        return UNAUDITED
+        return CHAINLESS
     if task.is_private:
         return "its submitter chose the workers of this private task"
     if task.replays is None:
@@ -126,7 +126,7 @@ def _check_training(certified: Certified, ends: UpdateEnds) -> Check:
 def check_computation(certified: Certified) -> Check:
     """Return what the recorded audits show about the computation of a task and its ancestors."""
     if certified.is_local:
-        return Check(COMPUTATION, Standing.PUBLISHER, UNAUDITED)
+        return Check(COMPUTATION, Standing.PUBLISHER, CHAINLESS)
     lineage = list(certified.lineage.values())
     # Unknown audits count as none. Otherwise a publisher would gain by leaving out that it audited itself.
     unvouched = [task for task in lineage if not list_vouched(task)]

@@ -5,8 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from solvent.block_hashes import parse_block_hash
+from solvent.certificates.claims import COMPUTATION
 from solvent.certificates.evidence import Evidence, InvalidCertificate, NotChecked, quote, show_hash
-from solvent.certificates.findings import Findings, warn_of_pools
+from solvent.certificates.findings import Findings, object_to_pools, warn_of_pools
+from solvent.certificates.objections import OLD_BLOCK
 from solvent.certificates.records import Certified
 from solvent.certificates.renewal import renew_records
 from solvent.client import Client
@@ -14,6 +16,7 @@ from solvent.errors import BadAnswer
 from solvent.runtime.block import header_hash
 
 DAY = 86_400
+TOO_OLD = "the block that you trust is so old that former validators could have forged the proof"
 OWN_HASH = (
     "Passing that hash would show only that the folder agrees with its own chain, which the publisher may have "
     "started. It would not show that a network that you trust settled these weights. Get the hash from that "
@@ -87,10 +90,13 @@ def describe_offline_trust(certified: Certified, checkpoint: bytes | None, now: 
             f"{chain.slashable / DAY:,.1f} days for these, but former validators could forge that; --url rules it out.",
         )
     else:
-        findings.warnings.append(
+        findings.object_to(
+            COMPUTATION,
+            OLD_BLOCK,
+            TOO_OLD,
             f"The proof starts {age / DAY:,.1f} days ago, longer than the unbonding period minus two eras, "
             f"{chain.slashable / DAY:,.1f} days. Former validators could have signed it at no risk. Renew it with "
-            f"--url, or pass the hash of block {chain.number} from a source that you trust as --checkpoint."
+            f"--url, or pass the hash of block {chain.number} from a source that you trust as --checkpoint.",
         )
     return findings
 
@@ -108,14 +114,19 @@ def confirm_with_node(certified: Certified, client: Client, checkpoint: bytes | 
         else f"The node at {client.url} follows the network that you mean.",
     )
     if chain.validators and renewal.checkpoint_age > chain.slashable:
-        findings.warnings.append(
+        findings.object_to(
+            COMPUTATION,
+            OLD_BLOCK,
+            TOO_OLD,
             f"The checkpoint is {renewal.checkpoint_age / DAY:,.1f} days old, more than the unbonding period minus two "
             f"eras, {chain.slashable / DAY:,.1f} days. Former validators could have signed the node's chain at no "
-            "risk. Pass a recent block as --checkpoint."
+            "risk. Pass a recent block as --checkpoint.",
         )
     confirmed = renewal.certified.lineage
     # What a certificate admits against itself needs no confirmation.
-    findings.warnings += warn_of_pools(task for task in renewal.unconfirmed if confirmed[task.id].drawn is None)
+    admitted = [task for task in renewal.unconfirmed if confirmed[task.id].drawn is None]
+    findings.warnings += warn_of_pools(admitted)
+    findings.objections += object_to_pools(admitted, COMPUTATION)
     if any(task.drawn != confirmed[task.id].drawn and task.drawn for task in renewal.unconfirmed):
         findings.warnings.append("The chain has pruned the pool of verifiers, and only an archive node can confirm it.")
     if any(task.replays != confirmed[task.id].replays for task in renewal.unconfirmed):

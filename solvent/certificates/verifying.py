@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from solvent.certificates.claims import CONFIGURATION, TRAINING, WEIGHTS, Claim, decide_verdict, examining
+from solvent.certificates.claims import COMPUTATION, CONFIGURATION, TRAINING, WEIGHTS, Claim, decide_verdict, examining
 from solvent.certificates.evidence import InvalidCertificate, LocalEvidence, NotChecked, quote, require
 from solvent.certificates.findings import OUTDATED_FORMAT, Findings, describe_training, show_some
 from solvent.certificates.folder import (
@@ -30,6 +30,7 @@ from solvent.certificates.folder import (
 )
 from solvent.certificates.folder import hash_file as hash_file
 from solvent.certificates.folder_scores import Anchor, doubt_unscored_tensors, report_index, verify_scores
+from solvent.certificates.objections import read_accept
 from solvent.certificates.parsing import MAX_JSON_BYTES, parse_json
 from solvent.certificates.records import WITHOUT_CHAIN, Certified
 from solvent.certificates.redirects import (
@@ -43,6 +44,7 @@ from solvent.certificates.redirects import (
 )
 from solvent.certificates.scores import Score, list_statements, name_results, name_texts
 from solvent.certificates.stamps import find_malformed_stamps
+from solvent.certificates.standings import has_training
 from solvent.certificates.statement import (
     CARD_FILE,
     CERTIFICATE_FILE,
@@ -134,18 +136,23 @@ class Verified:
         """Whether the folder is verified: no claim is false or unconfirmed."""
         return decide_verdict(self.claims) == "verified"
 
+    @property
+    def accepted(self) -> list[str]:
+        """The names in ``accept`` that apply to this folder. The verdict holds only apart from these."""
+        return list(dict.fromkeys(objection.name for objection in self.findings.accepted))
+
 
 class Unconfirmed(InvalidCertificate):
     """Nothing in the folder was found false, but something is in doubt. ``verified`` has the details."""
 
     def __init__(self, verified: Verified) -> None:
         reasons = " ".join(verified.findings.unconfirmed)
-        certified = "the weights are certified, but " if verified.findings.is_anchored else ""
+        certified = "the weights are certified, but " if verified.findings.trusts_chain else ""
         super().__init__(f"{certified}the folder is not verified. {reasons}")
         self.verified = verified
 
 
-def verify_folder(
+def verify_folder(  # noqa: PLR0913
     folder: Path | str,
     genesis: bytes | str | None = None,
     checkpoint: bytes | str | None = None,
@@ -153,6 +160,7 @@ def verify_folder(
     now: float | None = None,
     *,
     allow: Collection[str] = (),
+    accept: Collection[str] = (),
     accept_unconfirmed: bool = False,
 ) -> Verified:
     """Verify a model's folder against its certificate. Give at least one of ``genesis``, ``checkpoint``, ``client``.
@@ -167,8 +175,11 @@ def verify_folder(
     :param now: The time, in seconds since 1970. Default: the system clock.
     :param allow: Relative paths of doubtful files that you accept. A file is doubtful if the task did not record it, or
         if a setting in it may point to other files or code. A recorded file that was changed always fails.
+    :param accept: The findings that you accept, by name: ``"development"`` (anybody can sign the chain's blocks),
+        ``"old-block"`` (the trusted block is older than the unbonding period) and ``"unaudited"`` (no verifier that is
+        independent of the publisher audited a task). Otherwise each leaves the folder unconfirmed.
     :param accept_unconfirmed: Return a result whose ``ok`` is false, instead of raising `Unconfirmed`.
-    :raises Unconfirmed: The weights are certified, but something else in the folder is not confirmed.
+    :raises Unconfirmed: Nothing is false, but something in the folder is not confirmed.
     :raises NotChecked: Nothing could be checked.
     :raises InvalidCertificate: A check failed. The message names the cause.
     :raises ClientError: The node is unreachable, or follows another chain.
@@ -176,22 +187,24 @@ def verify_folder(
     folder = Path(folder)
     now = time.time() if now is None else now
     anchor = Anchor(read_hash(genesis, "genesis"), read_hash(checkpoint, "checkpoint"), client, now)
+    names = read_accept(accept)
     with _excusing_machine(), _refuting_programs():
         statement = _read_statement(folder)
         if not isinstance(statement.evidence, LocalEvidence):
             validate_origin(statement.evidence, anchor.genesis, anchor.checkpoint, client)
         elif anchor.is_named:
             raise NotChecked(WITHOUT_CHAIN)
-        verified = _verify_statement(folder, statement, anchor, allow)
+        verified = _verify_statement(folder, statement, anchor, allow, names)
     if not verified.ok and not accept_unconfirmed:
         raise Unconfirmed(verified)
     return verified
 
 
-def verify_unanchored(folder: Path, allow: Collection[str] = ()) -> Verified:
+def verify_unanchored(folder: Path, allow: Collection[str] = (), accept: Collection[str] = ()) -> Verified:
     """Check only that a folder agrees with itself. Only a replay then verifies it. Raises as `verify_folder`."""
+    anchor, names = Anchor(None, None, None, time.time()), read_accept(accept)
     with _excusing_machine(), _refuting_programs():
-        return _verify_statement(folder, _read_statement(folder), Anchor(None, None, None, time.time()), allow)
+        return _verify_statement(folder, _read_statement(folder), anchor, allow, names)
 
 
 def claims_chain(folder: Path) -> bool:
@@ -203,7 +216,9 @@ def claims_chain(folder: Path) -> bool:
         return False
 
 
-def _verify_statement(folder: Path, statement: Statement, anchor: Anchor, allow: Collection[str]) -> Verified:
+def _verify_statement(
+    folder: Path, statement: Statement, anchor: Anchor, allow: Collection[str], accept: frozenset[str]
+) -> Verified:
     budget = ProgramBudget()
     certified = verify_tasks(statement.evidence, budget)
     validate_claims(statement.claims, build_claims(certified), "predicate", certified.is_local)
@@ -224,10 +239,14 @@ def _verify_statement(folder: Path, statement: Statement, anchor: Anchor, allow:
     findings.assumed[:0] = trust.assumed
     findings.warnings += trust.warnings
     findings.unreplayed |= trust.unreplayed
+    findings.objections += trust.objections
+    findings.accept = accept
     if evaluations:
         model = read_model_leaves(folder / verified.weights.model_format.weights_file, certified)
         verified.scores.extend(verify_scores(folder, evaluations, model, certified, anchor, findings, budget))
         doubt_unscored_tensors(verified.scores, verified.weights, findings)
+    if verified.scores and not has_training(certified):  # its scores are all its computation, and have their own
+        findings.objections = [objection for objection in findings.objections if objection.subject != COMPUTATION]
     if CARD_FILE in verified.harmless:
         report_index(folder, verified.scores, allowed, findings)
     return verified
