@@ -162,6 +162,8 @@ def _list_open_checks(verified: Verified, options: Options, hub_base: str) -> li
     needs_base = is_fine_tuned(verified.certified)
     start = ["--base", str(options.base or "STATE")] if needs_base and verified.findings.is_anchored else []
     has_task_file = source is not None and source.is_file()
+    if verified.findings.lacks_base and not source and not options.data:
+        return ["--replay", "all", "--base", hub_base if hub_base and Path(hub_base) != options.base else "BASE"]
     may_lack_base = bool(hub_base) and not options.base and COMPUTATION in is_open
     if not source and (options.replay != "all" or may_lack_base) and is_exact and has_rows(verified):
         base = str(options.base or hub_base)

@@ -13,6 +13,7 @@ import numpy as np
 
 from solvent.certificates import NotChecked, Verified
 from solvent.certificates.evidence import show_hash
+from solvent.certificates.folder import OR_LINKED
 from solvent.certificates.records import SettledTask
 from solvent.ml.certificates.reader_inputs import TaskOutcome
 from solvent.ml.certificates.segments import CannotReplay
@@ -56,8 +57,8 @@ class InputFinder:
         spec = task.spec
         advice = "It is private, so" if task.is_private else "Its publisher can add them with --include-data. Otherwise"
         cause = (
-            f"the folder lacks the rows of task {show_hash(task.id[:8])}. {advice} pass a --task or --data that "
-            "gives them"
+            f"the folder lacks the rows of task {show_hash(task.id[:8])}{OR_LINKED}. {advice} pass a --task or --data "
+            "that gives them"
         )
         key = _identify(name_samples(spec), spec.data)
         if key not in self._samples:
@@ -96,8 +97,8 @@ class InputFinder:
             if table is not None and len(table) == size and tensor_root(table) == spec.scalars_root:
                 return np.frombuffer(table, "<f4").reshape(shape)
         raise CannotReplay(
-            "the folder lacks the learning rates (scalars.bin): download its *.bin files, pass the file that has them "
-            "as --task, or put the compiled task's scalars.bin beside --data"
+            f"the folder lacks the learning rates (scalars.bin){OR_LINKED}: download its *.bin files, pass the file "
+            "that has them as --task, or put the compiled task's scalars.bin beside --data"
         )
 
     def _list_tables(self, task: SettledTask, bundle: Bundle | None, size: int) -> Iterator[bytes | None]:

@@ -18,6 +18,7 @@ import numpy as np
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.claims import COMPUTATION, TRAINING, WEIGHTS, Standing, examining
 from solvent.certificates.evidence import count, quote
+from solvent.certificates.findings import Findings
 from solvent.certificates.records import SettledTask
 from solvent.certificates.score_findings import name_score
 from solvent.certificates.scores import Score
@@ -40,7 +41,7 @@ from solvent.ml.certificates.segments import (
     require_replayable,
     run_segments,
 )
-from solvent.ml.certificates.start_tensors import Leaves, TensorFinder
+from solvent.ml.certificates.start_tensors import Leaves, MissingBase, TensorFinder
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.progress import Listener, reporting, stage
 from solvent.ml.training.replay import Inputs
@@ -109,7 +110,7 @@ class _FolderReplay:
         """Find the rows of all that can be replayed, and add up the `work`."""
         self._doubt_unrelated_data()
         if self._is_trained:
-            with _explaining(self._doubt_training):
+            with _explaining(self._findings, self._doubt_training):
                 base = self._tensors.base_state
                 training = plan_training(
                     self._verified.certified, self._limit, base.root if base else None, self._inputs
@@ -122,7 +123,7 @@ class _FolderReplay:
         if self._is_trained and self._limit:
             return
         for score in self._list_open_scores():
-            with examining(score.path), _explaining(partial(self._doubt_score, score)):
+            with examining(score.path), _explaining(self._findings, partial(self._doubt_score, score)):
                 replay = plan_score(score, self._limit, self._inputs)
                 self.work += measure_work([replay])
                 self._scores.append((score, replay))
@@ -131,7 +132,7 @@ class _FolderReplay:
         """Run what was planned, and return what `replay_folder` does."""
         trained = 0
         if self._training is not None:
-            with _explaining(self._doubt_training):
+            with _explaining(self._findings, self._doubt_training):
                 listener = _pass_losses(self._training, on_step, on_loss) if on_loss else on_step
                 self._run_training(self._training, listener)
                 trained = self._training.segments
@@ -140,7 +141,7 @@ class _FolderReplay:
                 self._find_starts(list_first_tasks(self._verified.certified))
         scored = []
         for score, replay in self._scores:
-            with _explaining(partial(self._doubt_score, score)):
+            with _explaining(self._findings, partial(self._doubt_score, score)):
                 state = build_first_state(replay, self._model)
                 with examining(score.path):
                     rescore(score, replay, state, self._backend, on_step)
@@ -266,13 +267,14 @@ def _pass_losses(training: Retraining, on_step: StepListener, on_loss: Callable[
 
 
 @contextmanager
-def _explaining(doubt: Callable[[str], None]) -> Iterator[None]:
+def _explaining(findings: Findings, doubt: Callable[[str], None]) -> Iterator[None]:
     """End this block with a doubt if an input is missing, or this machine fails."""
     try:
         yield
     except InvalidCertificate:
         raise
     except CannotReplay as error:
+        findings.lacks_base |= isinstance(error, MissingBase)
         doubt(str(error).rstrip("."))
     except MemoryError:
         doubt("this machine ran out of memory")

@@ -15,7 +15,7 @@ import numpy as np
 from solvent.certificates import NotChecked, Verified
 from solvent.certificates.claims import WEIGHTS
 from solvent.certificates.evidence import count, quote, show_hash
-from solvent.certificates.folder import refuse_pointer
+from solvent.certificates.folder import OR_LINKED, refuse_pointer
 from solvent.certificates.records import SettledTask
 from solvent.certificates.weights import MODEL_PREFIX, Leaf
 from solvent.ml.certificates.folder_tensors import read_leaves
@@ -36,6 +36,10 @@ BASE = "your copy of the base model"
 READER_TASK = "your --task"
 COMPARED_VALUES = 65_536
 Leaves = Mapping[str, Leaf]
+
+
+class MissingBase(CannotReplay):
+    """Nobody has some tensors of a start. A base model may have them."""
 
 
 class HashedState:
@@ -83,8 +87,9 @@ class TensorFinder:
                 return state.leaves
         raise CannotReplay(
             self._unreadable
-            or "the folder does not list its first weights, so a base model is not enough. Pass a --task that gives "
-            f"them, or the state that training started from, with root {show_hash(task.spec.start)}, as --base"
+            or f"the folder does not list its first weights{OR_LINKED}, so a base model is not enough. Pass a --task "
+            f"that gives them, or the state that training started from, with root {show_hash(task.spec.start)}, as "
+            "--base"
         )
 
     def find(self, leaves: Leaves) -> Tensors:
@@ -97,7 +102,7 @@ class TensorFinder:
             self._search_everywhere(leaves)
         missing = self._list_missing(leaves)
         if missing:
-            raise CannotReplay(self._unreadable or self._explain(missing))
+            raise CannotReplay(self._unreadable) if self._unreadable else MissingBase(self._explain(missing))
         return {name: self._found[leaf] for name, leaf in leaves.items()}
 
     def add_computed(self, leaves: Leaves, state: Tensors) -> None:
@@ -187,7 +192,7 @@ class TensorFinder:
         lack = "neither --base nor the folder has" if self._options.base else "the folder lacks"
         named = "".join(f", which the folder calls {quote(name)}," for name in list_named_bases(self._verified)[:1])
         return (
-            f"{lack} {count(len(missing), 'tensor')} of the start: {names}. Pass the base "
+            f"{lack} {count(len(missing), 'tensor')} of the start: {names}{OR_LINKED}. Pass the base "
             f"model{named} as --base. If that lacks them, the publisher can add them with --include-data"
         )
 

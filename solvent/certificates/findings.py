@@ -92,6 +92,8 @@ class Findings:
     """The names of the objections that the reader accepts."""
     replayed: set[str] = field(default_factory=set)
     """The subjects that `record_replay` was given."""
+    lacks_base: bool = False
+    """Whether a replay could not run without tensors that a base model may have."""
 
     @property
     def claims(self) -> list[Claim]:

@@ -36,6 +36,8 @@ LFS_POINTER = b"version https://git-lfs.github.com/spec/"
 """How the small file begins that git has in place of a large one."""
 INPUTS_FOLDER = "reproduce"
 """The subfolder for a publisher's script and rows. No covered configuration may name it."""
+OR_LINKED = " (unless a symbolic link is there, which a page cannot read)" if sys.platform == "emscripten" else ""
+"""What follows the statement that a folder lacks a file. A browser hides links, so the publisher may be blameless."""
 
 HARMLESS = re.compile(
     r"""
@@ -160,7 +162,7 @@ def require_file(folder: Path, name: str, max_bytes: int = MAX_FILE_BYTES) -> Pa
     """Return the path of a regular file, or of a link to one, as in the hub's cache. Raises `InvalidCertificate`."""
     path = folder / name
     if sys.platform == "emscripten" and not path.exists():
-        raise NotChecked(f"{quote(name)} is missing, or is a symbolic link, which browsers hide from a page")
+        raise NotChecked(f"{quote(name)} is missing{OR_LINKED}")
     require(path.is_file(), f"{quote(name)} is missing, or is not a regular file")
     _validate_links(Path(os.path.realpath(folder)), name)
     refuse_pointer(path, name)

@@ -11,7 +11,7 @@ from pathlib import Path
 from solvent.certificates.claims import examining
 from solvent.certificates.evidence import Evidence, InvalidCertificate, LocalEvidence, NotChecked, quote
 from solvent.certificates.findings import Findings, show_some
-from solvent.certificates.folder import read_file
+from solvent.certificates.folder import OR_LINKED, read_file
 from solvent.certificates.model_index import KEY, has_other_index
 from solvent.certificates.parsing import MAX_JSON_BYTES
 from solvent.certificates.records import Certified
@@ -84,7 +84,7 @@ def _verify_statement(
         if anchor.is_named and not _is_anchored(evidence, anchor):
             raise NotChecked("its proof does not contain the checkpoint. Also pass --url or --genesis")
     if not os.path.lexists(folder / name_results(path)):
-        raise NotChecked(f"its results, {quote(name_results(path))}, are missing. Download that file too")
+        raise NotChecked(f"its results, {quote(name_results(path))}, are missing{OR_LINKED}. Download that file too")
     score = verify_score(folder, statement, model, budget)
     trust = _describe_trust(score.certified, anchor)
     return replace(score, certified=trust.certified) if isinstance(trust, Confirmation) else score, trust

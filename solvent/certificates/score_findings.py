@@ -7,6 +7,7 @@ from dataclasses import replace
 from solvent.certificates.claims import Check, Standing
 from solvent.certificates.evidence import count, quote, show_hash
 from solvent.certificates.findings import Findings, object_to_chain, object_to_pools, warn_of_pools
+from solvent.certificates.folder import OR_LINKED
 from solvent.certificates.metrics import show_metrics
 from solvent.certificates.objections import UNAUDITED
 from solvent.certificates.scores import TEXTS_DATASET, UNNAMED, Score, name_texts
@@ -37,7 +38,8 @@ def describe_score(score: Score, publisher: bytes | None = None, is_anchored: bo
     elif score.is_of_harness and score.dataset == TEXTS_DATASET:
         findings.doubt(
             score.path,
-            f"The texts of {name_score(score)}, {quote(name_texts(score.path))}, are missing. Download that file too.",
+            f"The texts of {name_score(score)}, {quote(name_texts(score.path))}, are missing{OR_LINKED}. Download that "
+            "file too.",
         )
     if not task.checkpoints:
         findings.doubt(

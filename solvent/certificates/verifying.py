@@ -20,6 +20,7 @@ from solvent.certificates.findings import OUTDATED_FORMAT, Findings, describe_tr
 from solvent.certificates.folder import (
     INPUTS_FOLDER,
     MAX_FILE_BYTES,
+    OR_LINKED,
     Listing,
     list_others,
     read_file,
@@ -334,7 +335,7 @@ def _verify_files(
         findings.doubt(
             CONFIGURATION,
             f"The folder lacks files that the task fixed, and the model is unusable without them: "
-            f"{show_some(missing)}. Get them from the submitter.",
+            f"{show_some(missing)}{OR_LINKED}. Get them from the submitter.",
         )
     _report_others(others, allowed, findings)
     for name, doubt in _list_doubts(folder, certified, weights, others.uncovered):

@@ -216,7 +216,7 @@ def test_a_file_that_the_browser_hides_accuses_nobody(page: Page, lora: Inputs, 
     assert lora.run_command()["verdict"] == "verified"
     report = page.check(lora)
     assert (report["verdict"], report["claims"]) == ("unchecked", [])
-    assert report["reason"].startswith(f"`{name}` is missing, or is a symbolic link")
+    assert report["reason"].startswith(f"`{name}` is missing (unless a symbolic link")
 
 
 def test_the_text_of_a_folder_stays_text(page: Page, settled: Inputs, tmp_path: Path) -> None:

@@ -167,6 +167,11 @@ def test_the_suggested_replay_works_with_an_empty_cache(
     assert hub.call_args.args == (HUB_NAME,)
 
 
+def test_a_replay_with_another_base_suggests_the_named_one(tuned: Settled, tmp_path: Path) -> None:
+    result = run(tuned, "--replay", "all", "--base", str(save_base(tmp_path / "other", factor=2)))
+    assert result.stdout.endswith(f" --replay all --base {HUB_NAME}\n")
+
+
 def test_the_folders_own_files_are_never_the_readers_base(whole: Settled) -> None:
     start = next(whole.original.rglob("start-*.safetensors"))
     for options in ((), ("--base", whole.original), ("--base", start)):
