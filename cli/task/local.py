@@ -30,6 +30,12 @@ capture_options = combine(
     option("--momentum", type=click.FloatRange(0), help="SGD momentum, for a model archive."),
     option("--weight-decay", type=click.FloatRange(0), help="Weight decay, for a model archive."),
     option("--data", help='Data for a model archive: "mnist", or the path of a table, an .npz file or a folder.'),
+    option(
+        "--reinitialize",
+        is_flag=True,
+        default=None,
+        help="Draw a model archive's trainable weights from the seed, as for a task file.",
+    ),
 )
 device_options = combine(
     option(

@@ -71,7 +71,7 @@ SECTIONS = {
     "Sweep": ("--set",),
     "Evaluation": ("--weights", "--dataset"),
     "Training and data": ("--data", "--steps", "--batch-size", "--seed", "--until", "--for", "--public", "--accept"),
-    "Model archive": ("--loss", "--optimizer", "--learning-rate", "--momentum", "--weight-decay"),
+    "Model archive": ("--loss", "--optimizer", "--learning-rate", "--momentum", "--weight-decay", "--reinitialize"),
     "Parts and early stopping": ("--part", "--stop-at", "--stop-below"),
     "Data-parallel training": ("--parallel", "--rounds", "--merge"),
     "Warm start": ("--continue", "--fine-tune", "--first-step"),

@@ -13,6 +13,7 @@ import sys
 import warnings
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, nullcontext
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -61,7 +62,8 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
     ``shards`` is the number of shards that split each batch. ``figures`` override the file's hyperparameters
     (`solvent.ml.capture.frontends.overrides`). ``steps`` overrides its length, which a schedule may depend on. Warnings
     go to ``on_warning``, or are logged. With
-    ``as_script``, random initial weights are kept where `solvent.train` keeps them, and casts round them. With
+    ``as_script``, the initial weights are those of `solvent.train` with the ``settings``' ``reinitialize``, and casts
+    round them. With
     ``for_verification``, a trainer may stop early or pick its best checkpoint. ``caches_weights`` is that of
     `compile_task`. Raises `TaskFileError` or the errors of the capture.
     """
@@ -74,7 +76,7 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
         seen.is_script = as_script
         if path.suffix in SUFFIXES:
             config = from_archive(path, on_warning, settings or Settings(), steps, batch_size)
-        elif settings is not None:
+        elif settings not in (None, Settings(reinitialize=True)):
             raise TaskFileError(
                 f"{path} defines its own loss, optimizer and data; these options apply only to .pt2 and .onnx archives"
             )
@@ -82,6 +84,7 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
             config = from_task_file(path, on_warning, steps, batch_size, constants, for_verification, as_script)
         if as_script:
             forget_origins()
+            config = replace(config, reinitialize=settings is not None and settings.reinitialize)
             wrappers.close()  # a script's model is saved and loaded again in its own dtypes
         # The file may have changed the environment or the working directory, and with that the cache's place.
         uses_cache = caches_weights and cache_folder().absolute() == callers_cache

@@ -115,10 +115,13 @@ class TrainingConfig:
     """Returns a refused training with its batches' constant numbers as Python values, or raises the refusal."""
     has_reports: bool = False
     """Whether the program should also output the gradient norm, and the tensors that the loss marks as reported."""
+    reinitialize: bool = False
+    """Whether the task draws the model's fresh weights from its seed. Otherwise they keep their values."""
 
     def __post_init__(self) -> None:
         validate_sizes(self.steps, self.batch_size, len(self.train))
         clip_norm(self.clip_norm)
+        validate_switch("`reinitialize`", self.reinitialize)
         validate_switch("MAPPED", self.mapped)
         validate_switch("QUICK_GELU", self.quick_gelu)
         if not isinstance(self.matmul, str) or self.matmul not in ("float32", "int8"):

@@ -34,7 +34,7 @@ from solvent.ml.training.proof import state_layout
 from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of, widen_tensor
 from solvent.ml.training.weights.base_files import TensorIdentity, find_tensors
-from solvent.ml.training.weights.start_weights import find_drawn, find_taken, find_untouched
+from solvent.ml.training.weights.start_weights import describe_weights, find_drawn, find_taken, find_untouched
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets.tasks import TaskSpec
@@ -49,6 +49,12 @@ UNSEEDED = "If they are random, PyTorch needs a seed before they are drawn; a Tr
 def lacks_halves(bundle: Bundle) -> bool:
     """Return whether a bundle was fitted to weights in half precision that its task file did not give in that form."""
     return not find_halves(bundle.start_layout).items() <= Bundle.open(bundle.folder).halves.items()
+
+
+def list_certified_draws(certified: Certified, spec: TaskSpec) -> set[str]:
+    """Return PyTorch's names of the first weights that a task drew from its seed."""
+    init = certified.programs.get(spec.init_program)
+    return set() if init is None else set(describe_weights(check_bytes(init)).drawn)
 
 
 def compare_start(comparison: Comparison, verified: Verified, spec: TaskSpec) -> None:
@@ -171,7 +177,7 @@ def _measure(name: str, own: np.ndarray, published: np.ndarray) -> Distance:
 def _list_uploaded_draws(certified: Certified, spec: TaskSpec, bundle: Bundle) -> list[str]:
     """Return the tensors that a bundle draws at random, and that a task's submitter uploaded instead.
 
-    `solvent.train` does that with an adapter or a new head: it did not see how the script drew them.
+    `solvent.train` does that unless it is told to reinitialize them.
     """
     init = certified.programs.get(spec.init_program)
     if spec.base or init is None or not bundle.record.init or spec.start == bundle.start_root:

@@ -25,7 +25,7 @@ from solvent.ml.certificates.program_comparison import has_sizes, is_same_traini
 from solvent.ml.certificates.program_costs import count_backed_steps
 from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
-from solvent.ml.certificates.start_comparison import compare_start, lacks_halves
+from solvent.ml.certificates.start_comparison import compare_start, lacks_halves, list_certified_draws
 from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.submitter.inputs.start_state import with_init
 from solvent.ml.submitter.tasks.task_files import capture, open_task
@@ -59,7 +59,11 @@ def compile_twice(verified: Verified, file: Path, scratch: Path) -> list[Bundle]
 
 
 def _bind_compiler(verified: Verified, file: Path, as_script: bool = False) -> Callable[..., Bundle]:
-    return partial(capture, file, as_script=as_script, for_verification=True, threads=find_threads(verified))
+    """A script or an archive may keep its fresh weights. They are drawn if the certified task drew its own."""
+    first = list_first_tasks(verified.certified)[0]
+    archive = {"reinitialize": True} if list_certified_draws(verified.certified, first.spec) else None
+    threads = find_threads(verified)
+    return partial(capture, file, archive=archive, as_script=as_script, for_verification=True, threads=threads)
 
 
 def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:

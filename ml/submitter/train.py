@@ -39,7 +39,7 @@ NOT_REFUSALS = (BudgetExceeded, NoResult, ChainRefused, RunBusy, ClientError)
 
 
 class Variables(TypedDict, total=False):
-    """Keywords of `train` that a task file has too, in upper case."""
+    """Further keywords of `train`. A task file has most of them too, in upper case."""
 
     target: str
     clip_norm: float
@@ -52,6 +52,7 @@ class Variables(TypedDict, total=False):
     mapped: bool
     quick_gelu: bool
     matmul: str
+    reinitialize: bool
 
 
 def without_traceback(function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
@@ -189,7 +190,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         list of names (docs/reference/models.md#known-differences). Adding one never pays for a training again.
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/reference/models.md); ``matmul="int8"`` for cheaper linear layers (docs/guides/int8.md);
-        ``features`` and ``mapped`` (docs/guides/private-data.md).
+        ``features`` and ``mapped`` (docs/guides/private-data.md). ``reinitialize=True`` draws the model's fresh weights
+        from the seed, so that they are the same on every CPU and need no upload. Otherwise the model trains as it is.
     :raises BudgetExceeded: if the price exceeds ``budget``, or you decline it.
     :raises KnownDifference: if the training would differ from your script in a way that ``accept`` does not name.
     :raises NoResult: if the task ends without a model, or the ``certify`` folder cannot be written afterwards.

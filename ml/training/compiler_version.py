@@ -7,5 +7,7 @@ the call asks before it pays, and `solvent verify` doubts a folder instead of re
 CURRENT = 4
 """Raise this if a change of the compiler, of reading data, or of a default gives the same script other samples,
 programs, steps, stops or terms."""
+KEEPS_WEIGHTS = 4
+"""The first version in which `solvent.train` keeps fresh weights by default. Earlier ones drew them from the seed."""
 UNKNOWN = 0
 """The version of a task that has no record of it."""

@@ -2,8 +2,8 @@
 
 An archive holds only a forward pass. `Settings` specifies the loss, the optimizer and the data.
 
-The archive's weights are not used: initial weights are drawn from the task's seed, so that anybody can check them. Each
-tensor is drawn like the archive's: uniform over its range, or normal with its standard deviation.
+The training starts from the archive's weights. With ``reinitialize``, each tensor that trains is drawn from the task's
+seed instead, like the archive's: uniform over its range, or normal with its standard deviation.
 
 ::
 
@@ -75,6 +75,7 @@ class Settings:
     weight_decay: float = 0.0
     data: str | None = None
     """A path, or "mnist". Without it the model trains on MNIST, with a warning."""
+    reinitialize: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +92,7 @@ def from_archive(
     """Describe the training of an archive's model. Raises `ArchiveError`, or the errors of data readers."""
     with stage(f"reading {path.name}"):
         archive = open_archive(path)
-        initial = infer_draws(archive.model)
+        initial = infer_draws(archive.model) if settings.reinitialize else None
     model = archive.model.train()  # in eval(), the user would get advice about a loop that an archive does not have
     exported_batch_size = archive.shape[0]
     sample_shape = [size for size in archive.shape[1:] if size is not None]
@@ -183,7 +184,7 @@ def load_samples(source: str) -> tuple[Dataset, Dataset]:
 
 
 def infer_draws(model: nn.Module) -> Mapping[str, Draw]:
-    """Infer the distribution of every non-constant parameter from its values.
+    """Infer the distribution of every trained, non-constant parameter from its values.
 
     The kurtosis is 1.8 for uniform values and 3 for normal ones.
     """
@@ -193,7 +194,7 @@ def infer_draws(model: nn.Module) -> Mapping[str, Draw]:
         count = len(numbers)
         mean = float(numbers.mean())
         deviation = float(numbers.std(correction=0))
-        if bool((numbers == numbers[0]).all()):
+        if not parameter.requires_grad or bool((numbers == numbers[0]).all()):
             continue
         kurtosis = float(((numbers - mean) / deviation).pow(4).mean())
         if kurtosis < 2.4 or count < 100:  # a few values cannot tell the two apart

@@ -1,8 +1,9 @@
 """Initial weights: decides which tensors the init program redraws, which it embeds, and which are uploaded.
 
-A tensor that trains and holds one random draw is *drawn* again from the task's seed. `provenance` records such draws
-while a task file builds its model. For a model that was built earlier, `rng_replay` must find the exact values among
-those that PyTorch drew for linear, convolutional, recurrent and embedding layers.
+A tensor that holds one random draw is *fresh*. If it trains and the user asks for that, it is *drawn* again from the
+task's seed. `provenance` records such draws while a task file builds its model. For a model that was built earlier,
+`rng_replay` must find the exact values among those that PyTorch drew for linear, convolutional, recurrent and embedding
+layers.
 
 All other tensors keep their values, however random they look. The program embeds constants and a few small tensors. The
 submitter uploads the rest (``brought`` in the code), and the program reads it as part of the task's start.
@@ -52,12 +53,12 @@ class Initialization:
 
 
 def choose_init(
-    model: nn.Module, tensors: Mapping[str, Tensor], explicit: Mapping[str, Draw], frozen: Collection[str] = ()
+    model: nn.Module, tensors: Mapping[str, Tensor], explicit: Mapping[str, Draw], redrawable: Collection[str]
 ) -> Initialization:
     """Decide how each parameter and buffer is initialised. ``explicit`` has explicit distributions by name.
 
-    The ``frozen`` tensors keep their values. Tensors whose values are unknown, from the meta device, count as
-    uploaded.
+    Of the others, the ``redrawable`` ones are drawn if they are fresh. Tensors whose values are unknown, from the meta
+    device, count as uploaded.
     """
     made = {name: _emitter(draw, tensors[name]) for name, draw in explicit.items() if name in tensors}
     unknown = {name for name, tensor in tensors.items() if is_unknown(tensor)} - made.keys()
@@ -67,7 +68,8 @@ def choose_init(
         if pattern is not None:
             made[name] = pattern
     rest = {name: tensors[name] for name in sorted(tensors.keys() - made.keys())}
-    made |= _draw_anew({name: rest[name] for name in rest if name not in frozen}, _find_origins(model, rest))
+    if redrawable:
+        made |= _draw_anew({name: rest[name] for name in rest if name in redrawable}, _find_origins(model, rest))
     kept = {name: tensor for name, tensor in rest.items() if name not in made}
     if not unknown and _is_short(kept.values()):
         return Initialization(made | {name: _lister(tensor) for name, tensor in kept.items()}, ())

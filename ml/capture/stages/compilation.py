@@ -63,6 +63,8 @@ class Compilation:
     captured: CapturedTask = field(init=False)
     """The programs in float32, with padding. Passes rewrite them."""
     uses_checkpointing: bool = field(init=False)
+    fresh: set[str] = field(init=False, default_factory=set)
+    """The weights that keep the values which PyTorch drew for their layers."""
 
     # 3. Passes
     updated: set[str] = field(init=False)

@@ -18,6 +18,7 @@ from torch import nn
 from solvent.ml.capture.batches.arrangement import BatchObjective
 from solvent.ml.capture.batches.split_step import fits, split_step, unroll_roughly
 from solvent.ml.capture.graph.builder import UnsupportedOperator, WrittenParameter
+from solvent.ml.capture.init.initializers import locate_fresh
 from solvent.ml.capture.lowering.empty_batches import lowering_for
 from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.stages.compilation import Compilation
@@ -58,6 +59,8 @@ def trace_step(compilation: Compilation) -> None:
         else:
             trace_whole_step(compilation)
         validate_size(compilation.captured.train, compilation.captured.init, partial(_trace_shortened, compilation))
+        if not compilation.config.reinitialize:
+            compilation.fresh = locate_fresh(training.model).keys() - dict(compilation.config.initial or {}).keys()
 
 
 def trace_whole_step(compilation: Compilation) -> None:
@@ -156,6 +159,7 @@ def _capture_standard(
             momenta=training.momenta,
             micro_steps=steps,
             has_reports=compilation.config.has_reports,
+            reinitialize=compilation.config.reinitialize,
         )
 
 
@@ -168,6 +172,7 @@ def _capture_loop(compilation: Compilation, loop: Loop) -> CapturedTask:
             batch_size=compilation.batch_size,
             steps=config.steps,
             initial=config.initial,
+            reinitialize=config.reinitialize,
             evaluation_batch=_get_evaluation_batch(compilation),
         )
     if config.arrangement is None:

@@ -78,7 +78,7 @@ def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -
         )
         save_comparison(folder, comparison)
         # With local layers, a start tensor may be made from the secret map.
-        fresh = [] if compilation.local else list_fresh_tensors(model)
+        fresh = [] if compilation.local else sorted({*compilation.fresh, *list_fresh_tensors(model)})
         write_provenance(folder, get_objects(config.trainer), fresh)
         save_scalar_bounds(folder, find_scalar_bounds(model, compilation.updated))
         save_data_note(folder, config.train.note)

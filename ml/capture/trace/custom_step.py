@@ -108,6 +108,7 @@ def capture_loop(
     steps: int,
     initial: Mapping[str, tuple[float, float] | Draw] | None = None,
     evaluation_batch: int | None = None,
+    reinitialize: bool = True,
 ) -> CapturedTask:
     """Capture a training whose step is the user's own, after `Loop.follow`. Raises what `capture_task` does."""
     updates = Updates.read(loop, steps)
@@ -119,7 +120,7 @@ def capture_loop(
         if counting.buffers() != settings.buffers():
             settings = counting
             train, _ = _train_program(loop, fields, batch_size, updates, settings)
-    init, brought = init_program(loop.model, settings, loop.tensors, as_draws(initial), train=train)
+    init, brought = init_program(loop.model, settings, loop.tensors, as_draws(initial), None, train, reinitialize)
     return CapturedTask(
         train=train,
         init=init,

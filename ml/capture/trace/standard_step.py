@@ -117,6 +117,7 @@ def capture_task(  # noqa: PLR0913 - the parts of a training step
     momenta: Momenta | None = None,
     micro_steps: MicroSteps | None = None,
     has_reports: bool = False,
+    reinitialize: bool = True,
 ) -> CapturedTask:
     """Capture the training of ``model`` on batches of ``fields``.
 
@@ -131,6 +132,7 @@ def capture_task(  # noqa: PLR0913 - the parts of a training step
     :param momenta: rows of scheduled momenta or beta1.
     :param micro_steps: the steps of the program, if the ``steps`` updates weigh or accumulate batches.
     :param has_reports: whether to also build `CapturedTask.reporting`.
+    :param reinitialize: whether the init program draws the fresh weights, or keeps their values.
     :raises UnsupportedOperator: with the operator and the line that calls it.
     :raises UnsupportedOptimizer: if the optimizer or one of its options is not supported.
     :raises UnsupportedInitialiser: if an initial tensor cannot be represented.
@@ -154,7 +156,7 @@ def capture_task(  # noqa: PLR0913 - the parts of a training step
     sums = {
         spec.name: spec.shape for spec in train.inputs if spec.kind == "state" and spec.name.startswith(ACCUMULATED)
     }
-    init, brought = init_program(model, settings, tensors, as_draws(initial), sums, train)
+    init, brought = init_program(model, settings, tensors, as_draws(initial), sums, train, reinitialize)
     evaluation = no_evaluation()
     if evaluation_batch != NO_EVALUATION and not computes_on_switch(model):
         evaluation = _evaluation_program(model, objective, fields, evaluation_batch or batch_size, tensors)
@@ -350,10 +352,11 @@ def init_program(
     initial: Mapping[str, Draw],
     zeros: Mapping[str, Shape] | None = None,
     train: Program | None = None,
+    reinitialize: bool = True,
 ) -> tuple[Program, dict[str, np.ndarray]]:
     """Build the init program, which also makes ``zeros``. Also returns the uploaded weights that it reads.
 
-    Tensors that the program ``train`` never changes are not redrawn.
+    With ``reinitialize``, fresh tensors are redrawn, unless the program ``train`` never changes them.
     """
     same = {(source.name, value) for value, source in enumerate(train.inputs)} if train else set()
     frozen = (
@@ -361,7 +364,7 @@ def init_program(
         if train
         else ()
     )
-    beginning = choose_init(model, tensors, initial, frozen)
+    beginning = choose_init(model, tensors, initial, tensors.keys() - frozen if reinitialize else ())
     brought = {name: tensors[name] for name in beginning.brought}
     moments = {name: moment for name in settings.buffers() if (moment := get_moment(name)) is not None}
     builder = Builder([KEY, *state_inputs(brought, {name: tuple(moment.shape) for name, moment in moments.items()})])

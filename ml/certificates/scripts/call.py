@@ -81,9 +81,18 @@ class ScriptCall:
         """Return a digest of the state that the optimizer has now."""
         return digest_optimizer_state(read_optimizer_state(unwrap(self.model), self._optimizer))
 
-    def compile(self, folder: Path, inherits: bool) -> Bundle:
-        """Compile the call. If it ``inherits`` a task's state, the bundle has none of the objects' own tensors."""
+    def keeps_any(self, names: set[str]) -> bool:
+        """Return whether the call leaves one of these weights as it is, even if it is fresh."""
         config = self._objects.config
+        return not config.reinitialize and bool(names.difference(config.initial or {}))
+
+    def compile(self, folder: Path, inherits: bool, reinitialize: bool = False) -> Bundle:
+        """Compile the call. If it ``inherits`` a task's state, the bundle has none of the objects' own tensors.
+
+        :param reinitialize: draw the fresh weights, even if the call does not ask for that.
+        """
+        config = self._objects.config
+        config = replace(config, reinitialize=config.reinitialize or reinitialize)
         initial = {} if self._continues else dict(config.initial or {})
         carried = self.carried
         if inherits:

@@ -28,12 +28,14 @@ from solvent.ml.certificates.parts import cut_inputs_of, keeps_seeds, list_parts
 from solvent.ml.certificates.program_comparison import depends_on_seed
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.certificates.scripts.call import ScriptCall, get_model
+from solvent.ml.certificates.start_comparison import list_certified_draws
 from solvent.ml.progress import stage
 from solvent.ml.submitter.engine.pay_once import derive_order_seed
 from solvent.ml.submitter.inputs.cut_parts import read_inputs
 from solvent.ml.submitter.inputs.equivalence import uses_randomness
 from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.train_call.user_objects import digest_weights
+from solvent.ml.training import compiler_version
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.local import OPERATIONS_PER_SECOND
@@ -48,6 +50,7 @@ from solvent.runtime.vm.gas import step_time
 UNASKED_OPERATIONS = 60 * OPERATIONS_PER_SECOND
 """The most work for a script's earlier calls without ``--replay all``: about a minute on one core."""
 OTHER_SEED = "but the submitter chose the task's seed"
+REDRAWN = "with fresh weights drawn from the seed"
 
 
 class CannotContinue(SolventError):
@@ -133,6 +136,9 @@ class TrainingMatcher:
         self._result: _Result | None = None
         self._trained = WeakSet[nn.Module]()
         self._operations = 0
+        environment = find_environment(verified)
+        self._drew_by_default = environment is None or environment.compiler < compiler_version.KEEPS_WEIGHTS
+        """Whether the publisher's release reinitialized the models of the calls that the folder does not certify."""
 
     def answer(self, arguments: TrainArguments) -> Any:
         """Return what `solvent.train` does. Raises `SolventError`."""
@@ -142,7 +148,7 @@ class TrainingMatcher:
         self._trained.add(model)
         folder = self._scratch / f"call-{len(self.bundles) + 1}"
         if self.final or not self._trainings:
-            self.bundles.append(call.compile(folder, inherits=False))
+            self.bundles.append(call.compile(folder, False, self._drew_by_default))
             return self._train_uncertified(call, self.bundles[-1])
 
         if self._trains_once:
@@ -152,9 +158,12 @@ class TrainingMatcher:
         if parts[0].origins:
             raise CannotContinue("the folder's training ran in shards, so pass its task file")
         inherits = bool(parts[0].spec.base)
-        self.bundles.append(call.compile(folder, inherits))
+        redraws = call.keeps_any(list_certified_draws(self._verified.certified, parts[0].spec))
+        self.bundles.append(call.compile(folder, inherits, redraws))
         attempt = self._compare(call, parts, earlier)
         comparison = attempt.comparison
+        if redraws:
+            comparison.remarks.append(REDRAWN)
         if comparison.agrees and not _has_seed(call, comparison.bundle, parts):
             comparison.remarks.append(OTHER_SEED)
             if self._may_be_in_ensemble(attempt):
@@ -172,7 +181,9 @@ class TrainingMatcher:
             self._result = _Result(attempt, state, digest_weights(model), call.digest_optimizer())
         else:
             self.closest = max(self.closest or attempt, attempt, key=lambda one: (one.calls, one.comparison.closeness))
-            return self._train_uncertified(call, call.compile(folder / "own", False) if inherits else self.bundles[-1])
+            if inherits or redraws != self._drew_by_default:
+                return self._train_uncertified(call, call.compile(folder / "own", False, self._drew_by_default))
+            return self._train_uncertified(call, self.bundles[-1])
         return call.finish(updates)
 
     def _may_be_in_ensemble(self, attempt: Attempt) -> bool:

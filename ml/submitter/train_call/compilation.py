@@ -21,9 +21,15 @@ from solvent.ml.submitter.train_call.optimizer_state import (
 )
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.weights.start_weights import find_untouched
+from solvent.ml.training.weights.start_weights import find_drawn, find_untouched
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.terminal import print_line
+
+NOTHING_FRESH = (
+    "`reinitialize=True` finds no trainable weights that still have the values which PyTorch drew for their layers. "
+    "Build the model after the seed was last set, give distributions in `initial`, or leave `reinitialize` out to "
+    "train from the model's own weights"
+)
 
 
 class CompiledTraining(NamedTuple):
@@ -38,6 +44,8 @@ def compile_training(call: Call, objects: UserObjects) -> CompiledTraining:
     """Compile the training and compare it with PyTorch. It also reads the optimizer's state into ``call.carried``."""
     compiled = _compile_for_cheapest_start(call, objects)
     _require_own_memory(unwrap(call.model), compiled.bundle)
+    if objects.config.reinitialize and not (call.origin.is_trained or call.continues_training):
+        _require_drawn(compiled.bundle)
     return compiled
 
 
@@ -55,6 +63,11 @@ def _list_updated(bundle: Bundle) -> set[str]:
     """Return the names of the model's tensors that a step writes to."""
     untouched = find_untouched(check_bytes(bundle.record.train))
     return {tensor.name for tensor in bundle.record.model_tensors if tensor.state not in untouched}
+
+
+def _require_drawn(bundle: Bundle) -> None:
+    if not any(find_drawn(check_bytes(bundle.record.init))):
+        raise InvalidRequest(NOTHING_FRESH)
 
 
 def _require_own_memory(model: nn.Module, bundle: Bundle) -> None:

@@ -32,9 +32,7 @@ from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
 from solvent.ml.training.agreement import describe_training
 from solvent.ml.training.bundle import Bundle, BundleRecord
 from solvent.ml.training.datasets.data import Dataset
-from solvent.ml.training.weights.start_weights import describe_drawn, describe_weights
 from solvent.runtime.commitments import tensor_root
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.terminal import print_line
 from solvent.user_warnings import warn_user
 
@@ -90,11 +88,6 @@ class UserObjects:
         if is_only_priced:
             return bundle
 
-        drawn = describe_weights(check_bytes(bundle.record.init)).drawn
-        drawn_on_request = self.config.initial or {}
-        drawn_unasked = tuple(name for name in drawn if name not in drawn_on_request)
-        if drawn_unasked:
-            print_line(describe_drawn(drawn_unasked))
         for line in describe_training(bundle):
             print_line(line)
         return bundle

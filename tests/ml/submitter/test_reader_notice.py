@@ -9,5 +9,5 @@ from solvent.ml.submitter.tasks.private_tasks import describe_readers
 
 
 def test_the_notice_names_the_starting_tensors_that_the_init_program_embeds() -> None:
-    assert "mean" in choose_init(torch.nn.Module(), {"mean": torch.tensor([0.3, 7.1, 2.9])}, {}).made
+    assert "mean" in choose_init(torch.nn.Module(), {"mean": torch.tensor([0.3, 7.1, 2.9])}, {}, ()).made
     assert "small starting tensors" in describe_readers(Mock(accounts=(bytes(32),), group=""))

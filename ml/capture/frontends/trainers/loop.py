@@ -50,7 +50,7 @@ from solvent.ml.capture.frontends.trainers.guards.optimizer_options import (
     validate_unchanged_options,
 )
 from solvent.ml.capture.frontends.trainers.guards.transcript import read_options, read_schedules
-from solvent.ml.capture.frontends.trainers.guards.weight_guard import LoadUpdate, OnStartRead
+from solvent.ml.capture.frontends.trainers.guards.weight_guard import LoadUpdate
 from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import WrapperGuard
 from solvent.ml.capture.frontends.trainers.library import Counters, Library, Step
 from solvent.ml.capture.frontends.trainers.long_loops import validate_last_update
@@ -534,13 +534,12 @@ class LibraryLoop(Library):
     def _build_part_ends(self) -> PartEnds:
         return PartEnds(self._guard, self._streams, self._count_updates, self._list_best_checkpoints)
 
-    def replay(  # noqa: PLR0913 - what the caller supplies at each point of the loop
+    def replay(
         self,
         advance: Advance,
         before_save: BeforeSave = lambda _: None,
         before_end: Callable[[], None] = lambda: None,
         load_update: LoadUpdate | None = None,
-        on_start_read: OnStartRead = lambda *_: None,
         history: StopHistory | None = None,
         is_stepwise: bool = False,
         read_reports: ReadReports = lambda _: (),
@@ -550,7 +549,6 @@ class LibraryLoop(Library):
         ``advance`` is called for each of ``stops`` that the loop reaches, before the updates that lead to it.
         ``before_end`` is called after the last update, before the hooks of the end of training.
         ``load_update`` is called if a hook reads the weights within a part, and then again for the part's end.
-        ``on_start_read`` is called if a hook reads them before the first part, when they are still the script's.
         ``history`` says whether ``advance`` has skipped the weights. ``load_update`` is then called if they are needed.
         If ``is_stepwise``, ``advance`` is called before every update instead, and loads only the first one's weights.
         ``load_update`` is then called at the end of each part.
@@ -615,7 +613,7 @@ class LibraryLoop(Library):
             if self._updates == part_ends.loaded_updates:
                 weights.end_part()
 
-        watching = guard.watching_replay(self.optimizer, load_update, on_start_read)
+        watching = guard.watching_replay(self.optimizer, load_update)
         with self._placing_model(), torch.enable_grad(), clipping.watching(), watching as weights:
             weights.on_stop_read = part_ends.history.note_read
             result = self._run(step, end_update, is_quiet=False)

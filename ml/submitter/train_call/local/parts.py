@@ -17,7 +17,6 @@ from solvent.ml.progress import interrupting
 from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.train_call.local.call import LocalCall
-from solvent.ml.submitter.train_call.trainers.drawn_start import DrawnStart
 from solvent.ml.submitter.train_call.trainers.replayed_weights import load_in_place
 from solvent.ml.training.checkpoints.metric_log import select_reports
 from solvent.ml.training.tensors import Tensors
@@ -42,14 +41,11 @@ class LocalParts:
 
     def replay(self) -> Any:
         """Run the loop with its callbacks, and return what the library does."""
-        is_fresh = not self._call.earlier_updates and not self._run.spec.base
-        start = DrawnStart(lambda: self._run.bundle if is_fresh else None)
         with self._run.showing_progress(), _printing_above_progress():
             return self._loop.replay(
                 self.train_until,
                 self._note_saving,
                 load_update=self._load_update,
-                on_start_read=start.warn_if_drawn,
                 is_stepwise=True,
                 read_reports=self._read_reports,
             )

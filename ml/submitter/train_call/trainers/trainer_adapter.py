@@ -22,7 +22,6 @@ from solvent.ml.capture.host.saved_objects import restoring_on_error
 from solvent.ml.submitter.accounting.journal import EntryState
 from solvent.ml.submitter.engine.evidence import read_saved_losses
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.plan import CheckpointStops, Stops
 from solvent.ml.submitter.retry import patiently
@@ -35,7 +34,6 @@ from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.local.call import TRAINED_LOCALLY, LocalCall
 from solvent.ml.submitter.train_call.local.parts import LocalParts
 from solvent.ml.submitter.train_call.trainers.deleted_states import restore_state
-from solvent.ml.submitter.train_call.trainers.drawn_start import DrawnStart
 from solvent.ml.submitter.train_call.trainers.kept_states import KeptStates
 from solvent.ml.submitter.train_call.trainers.replayed_weights import ReplayedWeights
 from solvent.ml.submitter.train_call.trainers.rollback import resetting_optimizer_on_error, resetting_weights_on_error
@@ -194,7 +192,6 @@ class TrainerAdapter(Adapter):
                     unsettled.before_save,
                     unsettled.settle,
                     parts.load_update,
-                    parts.drawn_start.warn_if_drawn,
                     parts.kept,
                     read_reports=parts.read_reports,
                 )
@@ -276,7 +273,6 @@ class _PartTrainer:
         self._bar = TrainingBar(start.run.name, start.run.builder.bundle.update_ends)
         self._has_reported_sparse_losses = False
         self._has_reported_replay = False
-        self.drawn_start = DrawnStart(self._find_fresh_bundle)
         self._replayed: ReplayedWeights | None = None
         """The states within the latest part."""
         self._metrics: MetricTable | None = None
@@ -391,11 +387,6 @@ class _PartTrainer:
         if self.kept:
             self.kept.note_replayed()
         replayed.load(update)
-
-    def _find_fresh_bundle(self) -> Bundle | None:
-        """Return the run's bundle, if this call starts from the result of its init program."""
-        run = self._start.run
-        return None if self._start.updates or run.request.start != FRESH else run.builder.bundle
 
 
 def read_losses(client: Client, task_id: bytes, steps: Sequence[int]) -> tuple[list[float], bool]:

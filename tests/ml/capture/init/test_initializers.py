@@ -38,7 +38,7 @@ def built(build: Build) -> nn.Module:
 
 
 def uploaded(model: nn.Module, given: Mapping[str, Draw] | None = None) -> set[str]:
-    return set(choose_init(model, tensors_of(model), given or {}).brought)
+    return set(choose_init(model, tensors_of(model), given or {}, tensors_of(model)).brought)
 
 
 def changed(change: Callable[[Tensor], object], layer: nn.Module | None = None) -> Build:
@@ -228,7 +228,7 @@ def test_a_few_numbers_are_written_into_the_program() -> None:
     """So that networks under the first rules take them, too."""
     model = built(changed(nn.init.orthogonal_, nn.Linear(40, 6)))
     assert uploaded(model) == set()
-    assert "weight" in choose_init(model, tensors_of(model), {}).made
+    assert "weight" in choose_init(model, tensors_of(model), {}, tensors_of(model)).made
 
 
 def test_weights_that_look_like_a_draw_stay_if_they_were_trained_or_loaded() -> None:

@@ -36,7 +36,6 @@ from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, Tr
 from solvent.ml.capture.frontends.trainers.guards.weight_guard import (
     DryRunWeightGuard,
     LoadUpdate,
-    OnStartRead,
     ReplayWeightGuard,
     WeightGuard,
 )
@@ -152,14 +151,12 @@ class Guard:
         return describe_shapes(batch.fields) if self.has_users_loss else self._first_shapes
 
     @contextmanager
-    def watching_replay(
-        self, optimizer: Optimizer, load_update: LoadUpdate | None, on_start_read: OnStartRead
-    ) -> Iterator[ReplayWeightGuard]:
+    def watching_replay(self, optimizer: Optimizer, load_update: LoadUpdate | None) -> Iterator[ReplayWeightGuard]:
         """Watch the replay. Its front end tells the guard of the weights where each part begins and ends."""
         assert self._recording is not None
         self._batches = iter(self._recording.batches)
         self._transcript.rewind()
-        weights = ReplayWeightGuard(self._model, self._loss.digester.written, optimizer, load_update, on_start_read)
+        weights = ReplayWeightGuard(self._model, self._loss.digester.written, optimizer, load_update)
         with dropping_unknown(self._list_roots()), self._watching(weights):
             yield weights
 

@@ -40,8 +40,6 @@ from solvent.ml.patching import assigning
 
 LoadUpdate = Callable[[int, str], None]
 """Writes the weights and the optimizer's state after an update of the current part into their tensors, for a caller."""
-OnStartRead = Callable[[str, str], None]
-"""Is told the names of a tensor and of the hook that reads it before the first part."""
 WITHOUT_VALUES = frozenset(
     {"__get__", "__hash__", "__len__", "size", "dim", "numel", "nelement", "stride", "element_size", "detach"}
     | {"is_floating_point", "is_complex", "is_contiguous", "get_device", "requires_grad_", "register_hook"}
@@ -354,12 +352,10 @@ class ReplayWeightGuard(WeightGuard):
         written: Collection[str],
         optimizer: Optimizer,
         load_update: LoadUpdate | None = None,
-        on_start_read: OnStartRead = lambda *_: None,
     ) -> None:
         super().__init__(model, written)
         self._state_owner = optimizer
         self._load_update = load_update
-        self._on_start_read = on_start_read
         self._trained = _find_groups(optimizer)
         self._checksums = self._compute_checksums()
         self._loaded_update = 0
@@ -380,8 +376,6 @@ class ReplayWeightGuard(WeightGuard):
         elif not self.is_mid_part:
             if self._updates:
                 self._report_stop_read()
-            elif self.is_in_hook:
-                self._on_start_read(name, name_caller() or "A hook")
         elif self._loaded_update == self._updates and self._is_replayable(name):
             self._has_lent = True
         else:
