@@ -180,27 +180,40 @@ def run_scenario(
 
 
 def write_certificate(demo: DemoEnvironment, task_id: bytes) -> None:
-    """Write a task's model with its certificate."""
+    """Write a task's model with its certificate, and with the rows that a replay needs."""
     from solvent.ml.submitter.tasks.results import fetch_trained, write_folder
     from solvent.ml.submitter.tasks.task_files import open_compiled
 
     with Client(demo.url) as client:
         trained = fetch_trained(client, task_id, open_compiled(demo.folder / "bundle"))
-        write_folder(client, trained, demo.output / CERTIFIED, discards_earlier=True)
+        write_folder(client, trained, demo.output / CERTIFIED, include_data=True, discards_earlier=True)
 
 
 def check_certificate(demo: DemoEnvironment, genesis: str) -> dict[str, Any]:
-    """Verify the certificate as `solvent verify` does, print the result, and return it as JSON."""
-    from solvent.certificates import verify_folder
+    """Verify the folder as `solvent verify` does, print the result, and return it as JSON.
+
+    :raises InvalidCertificate: A claim is false, or a replay did not confirm the folder.
+    """
+    from solvent.certificates import InvalidCertificate
     from solvent.certificates.report import format_summary
-    from solvent.cli import verify
+    from solvent.cli.verification import run_verification
+    from solvent.cli.verify import build_document, format_verdict
+    from solvent.machine.resources import MAX_THREADS, count_cores
+    from solvent.ml.certificates.reader_inputs import Options
+    from solvent.ml.training.saved_models.evaluations import read_certified
+    from solvent.runtime.pallets.tasks import EXACT
 
     folder = demo.output / CERTIFIED
-    verified = verify_folder(folder, bytes.fromhex(genesis.removeprefix("0x")))
-    demo.printer.heading("The certificate, verified with the chain stopped")
-    command = f"solvent verify {quote(str(folder))} --genesis {genesis}"
-    demo.printer.say(f"$ {command}", f"Verified {folder}", *format_summary(verified.findings))
-    return {"folder": str(folder), **verify.build_document(verified)}
+    is_exact = read_certified(folder).last.spec.mode == EXACT  # a tolerant task has no bits to replay
+    demo.printer.heading("The certificate, checked with the chain stopped")
+    demo.printer.say(f"$ solvent verify {quote(str(folder))} {'--replay all' if is_exact else f'--genesis {genesis}'}")
+    options = Options(replay="all" if is_exact else None, threads=min(count_cores(), MAX_THREADS))
+    trusted = None if is_exact else bytes.fromhex(genesis.removeprefix("0x"))
+    outcome = run_verification(folder, options, trusted, on_plan=lambda _: None)
+    demo.printer.say(format_verdict(folder, outcome), *format_summary(outcome.findings))
+    if outcome.verified is None or (is_exact and not outcome.verified.ok):
+        raise InvalidCertificate(outcome.error or f"the replay did not confirm {folder}")
+    return {"folder": str(folder), **build_document(outcome.verified)}
 
 
 def keep_explorer_open(printer: Printer, url: str, place: str) -> None:

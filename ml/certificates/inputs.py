@@ -10,6 +10,7 @@ from solvent.certificates import Verified
 from solvent.certificates.claims import TRAINING, Standing
 from solvent.certificates.evidence import count, show_hash
 from solvent.certificates.findings import list_partly_traced
+from solvent.certificates.objections import OTHER_TRAINING
 from solvent.certificates.records import SettledTask
 from solvent.certificates.steps import accumulates, read_ends, show_micro_batches, show_sizes, show_steps
 from solvent.ml.certificates.differences import (
@@ -31,14 +32,15 @@ from solvent.ml.certificates.parts import list_first_tasks, list_parts, list_ste
 from solvent.ml.certificates.program_comparison import compare_program, depends_on_seed
 from solvent.ml.certificates.program_costs import count_backed_steps
 from solvent.ml.certificates.sample_comparison import compare_samples
+from solvent.ml.certificates.scripts.syntax import Syntax
 from solvent.ml.certificates.shards import measure_shards, rebuild_bundles
 from solvent.ml.certificates.start_comparison import (
     compare_inherited,
     compare_start,
     compare_uploaded,
 )
-from solvent.ml.certificates.task_compilation import RESIZED
-from solvent.ml.training.bundle import Bundle
+from solvent.ml.certificates.task_compilation import AS_WRITTEN, RESIZED
+from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.training.updates import ENDS
@@ -65,11 +67,9 @@ def confirm_inputs(
         shards = _compare_shards(comparison, verified, source)
     else:
         if source.is_file() and bundle.folder.name == RESIZED:
-            comparison.remarks.append("but not with its own steps or batch size")
-            comparison.findings.warnings.append(
-                f"The task file was compiled with the certified {_show_sizes(bundle)}, in place of its own."
-            )
-        compare_training(comparison, verified, parts, read_base(comparison, parts[0].spec, base))
+            _object_to_sizes(comparison, _describe_resizing(bundle))
+        may_stop = source.is_file() and Syntax(source).has_callbacks
+        compare_training(comparison, verified, parts, read_base(comparison, parts[0].spec, base), may_stop)
     if depends_on_seed(bundle):
         comparison.findings.assumed.append(CHOSEN_SEED)
     record_training(verified, comparison, parts, excuses, f"the {comparison.source} gives")
@@ -95,11 +95,12 @@ def read_base(comparison: Comparison, spec: TaskSpec, base: Path | None) -> Tens
 
 
 def compare_training(
-    comparison: Comparison, verified: Verified, parts: Sequence[SettledTask], base_state: Tensors | None
+    comparison: Comparison, verified: Verified, parts: Sequence[SettledTask], base_state: Tensors | None, may_stop: bool
 ) -> None:
     """Compare a bundle with the ``parts`` of one training, and add to the comparison.
 
     :param base_state: The final state of the task that they start from. If that is unknown, the caller must doubt it.
+    :param may_stop: Whether a trainer's callbacks may end the training early, or choose an earlier checkpoint.
     """
     first = parts[0].spec
     compare_samples(comparison, verified.folder, first)
@@ -108,13 +109,47 @@ def compare_training(
     elif base_state is not None:
         compare_inherited(comparison, verified.certified, first, base_state)
     compare_program(comparison, verified, parts)
+    _compare_schedule(comparison, parts, may_stop)
 
+
+def _compare_schedule(comparison: Comparison, parts: Sequence[SettledTask], may_stop: bool) -> None:
+    first = parts[0].spec
     ran = [(steps.start, steps.stop) for steps in list_steps(parts)]
-    if [0, *(last for _, last in ran)] != [*(start for start, _ in ran), first.scalar_rows]:
-        comparison.remarks.append("but its schedule did not run once from start to end")
-        shown = ", ".join(f"{start:,} to {last:,}" for start, last in ran)
-        length = show_micro_batches(first.scalar_rows) if accumulates(first) else count(first.scalar_rows, "step")
-        comparison.findings.warnings.append(f"Of the schedule's {length}, the training ran {shown}.")
+    is_from_start = [start for start, _ in ran] == [0, *(last for _, last in ran[:-1])]
+    if is_from_start and ran[-1][1] == first.scalar_rows:
+        return
+    comparison.remarks.append("but its schedule did not run once from start to end")
+    shown = ", ".join(f"{start:,} to {last:,}" for start, last in ran)
+    length = show_micro_batches(first.scalar_rows) if accumulates(first) else count(first.scalar_rows, "step")
+    reason = f"Of the schedule's {length}, the training ran {shown}."
+    if is_from_start and may_stop:
+        comparison.findings.warnings.append(reason)
+    else:
+        summary = f"its training did not run the {comparison.source}'s steps once from start to end"
+        comparison.findings.object_to(TRAINING, OTHER_TRAINING, summary, reason)
+
+
+def _describe_resizing(bundle: Bundle) -> str:
+    as_written = bundle.folder.with_name(AS_WRITTEN)
+    if (as_written / RECORD_FILE).exists():
+        return f"The task file has {_show_sizes(Bundle.open(as_written))}, and the folder {_show_sizes(bundle)}."
+    return f"The task file does not compile with its own steps and batch size, only with {_show_sizes(bundle)}."
+
+
+def _object_to_sizes(comparison: Comparison, reason: str) -> None:
+    comparison.remarks.append("but not with its own steps or batch size")
+    summary = "it was trained with other steps or another batch size than the task file has"
+    comparison.findings.object_to(TRAINING, OTHER_TRAINING, summary, reason)
+
+
+def object_to_seed(comparison: Comparison) -> None:
+    """Record that the reader's file sets a seed, and that the training had another."""
+    summary = f"it was trained with another seed than the {comparison.source} sets"
+    reason = (
+        f"The task's seed does not follow from the {comparison.source}'s. It decides the order of the rows, dropout "
+        "and any drawn weights, so the folder may be the best of several runs."
+    )
+    comparison.findings.object_to(TRAINING, OTHER_TRAINING, summary, reason)
 
 
 def record_training(
@@ -172,22 +207,17 @@ def _compare_shards(comparison: Comparison, verified: Verified, source: Path) ->
     comparison.findings.established.append("The task file gives the certified program, data and merge of every shard.")
     if list_partly_traced(certified):
         comparison.doubt("Cannot confirm that every merge starts from the shards before it.")
-    comparison.remarks += _describe_shards(verified, bundle)
+    _compare_shard_sizes(comparison, verified)
     return shards
 
 
-def _describe_shards(verified: Verified, bundle: Bundle) -> list[str]:
-    """Return the remarks on a training in shards, and warn if it was longer or shorter than the file says."""
+def _compare_shard_sizes(comparison: Comparison, verified: Verified) -> None:
     shard_count, steps, shard_batch = measure_shards(verified.certified)
-    remarks = [f"divided into {shard_count:,} shards"]
-    record = bundle.record
+    comparison.remarks.append(f"divided into {shard_count:,} shards")
+    record = comparison.bundle.record
     if (steps, shard_batch) != (record.steps, -(-record.batch_size // shard_count)):
-        remarks.append("but not with its own steps or batch size")
-        updates = None if ENDS in record.scalar_names else steps
-        verified.findings.warnings.append(
-            f"The task file has {_show_sizes(bundle)}. Each shard ran {show_sizes(updates, steps, shard_batch)}."
-        )
-    return remarks
+        ran = show_sizes(None if ENDS in record.scalar_names else steps, steps, shard_batch)
+        _object_to_sizes(comparison, f"The task file has {_show_sizes(comparison.bundle)}. Each shard ran {ran}.")
 
 
 def _show_sizes(bundle: Bundle) -> str:

@@ -9,15 +9,27 @@ import numpy as np
 
 from solvent.certificates.evidence import count
 from solvent.certificates.findings import Findings
+from solvent.certificates.objections import OVERLAP
+from solvent.certificates.score_findings import name_score
+from solvent.certificates.scores import Score
 from solvent.ml.capture.evaluation.binding import MASK, CannotEvaluate
 from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.rows import Rows
 from solvent.ml.capture.evaluation.task_files import EvaluationFile
 from solvent.runtime.errors import SolventError
 
+NEGLIGIBLE_SHARE = 0.01
+"""Many standard datasets have a few duplicates between their splits."""
 
-def warn_of_overlap(findings: Findings, config: EvaluationConfig, file: EvaluationFile, owner: str) -> None:
-    """Add to the findings how many rows of an evaluation a file trains on. ``owner`` names the evaluation."""
+
+def report_overlap(
+    findings: Findings, config: EvaluationConfig, file: EvaluationFile, score: Score | None = None
+) -> None:
+    """Add to the findings how many rows of an evaluation a file trains on.
+
+    :param score: The folder's score of these rows. Without one, the folder claims nothing about them.
+    """
+    owner = name_score(score) if score else "your test set"
     if not file.trains:
         return
     try:
@@ -30,15 +42,19 @@ def warn_of_overlap(findings: Findings, config: EvaluationConfig, file: Evaluati
         return
     if is_random:
         found = f" At least {overlap:,} were, and so are not held out." if overlap else ""
-        findings.warnings.append(
+        sentence = (
             f"Cannot tell whether the rows of {owner} were also training rows: those differ each time they are read, "
             f"as with a random augmentation.{found}"
         )
-    elif overlap:
-        findings.warnings.append(
+    else:
+        sentence = (
             f"Of the {count(len(config.rows), 'row')} of {owner}, {overlap:,} are also among your file's training "
             "rows, and so are not held out."
         )
+    if score and overlap >= NEGLIGIBLE_SHARE * len(config.rows):
+        findings.object_to(score.path, OVERLAP, "a score was measured on training rows", sentence)
+    elif is_random or overlap:
+        findings.warnings.append(sentence)
     else:
         findings.established.append(
             f"No row of {owner} has the inputs of a training row of your file, value for value. One that was "

@@ -25,7 +25,7 @@ from solvent.ml.capture.evaluation.compiler import choose_interval, compile_eval
 from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.task_files import EvaluationFile
 from solvent.ml.certificates.other_compilers import describe_other_compiler
-from solvent.ml.certificates.overlap import warn_of_overlap
+from solvent.ml.certificates.overlap import report_overlap
 from solvent.ml.certificates.recomputing import compute_tables, restore_omitted
 from solvent.ml.certificates.rounding import Distance, measure_distance
 from solvent.ml.certificates.spot_checks import describe_foreign
@@ -147,7 +147,11 @@ def measure(verified: Verified, file: EvaluationFile, data: Path | None, threads
             tables = compute_tables(verified, config, compiled.bundle, threads)
     except SolventError as error:
         cause = str(error).partition("\n")[0].rstrip(".:")
-        findings.warnings.append(f"Cannot measure the model on your test rows: {cause}.")
+        reason = f"Cannot measure the model on your test rows: {cause}."
+        if data is None:
+            findings.warnings.append(reason)
+        else:  # the reader asked for just this
+            findings.doubt(TEST_ROWS, reason)
         return {}
     columns = {name: np.frombuffer(table, "<f4").tolist() for name, table in tables.items()}
     metrics = compute_metrics(config.scorer, columns, len(config.rows))
@@ -161,7 +165,7 @@ def measure(verified: Verified, file: EvaluationFile, data: Path | None, threads
     findings.established.append(f"In the task file's model, the certified weights have {name} {value:.6g} on {rows}.")
     if config.doubt:
         findings.warnings.append(f"On your test rows, {config.doubt}.")
-    warn_of_overlap(findings, config, file, "your test set")
+    report_overlap(findings, config, file)
     if config.scorer == CLASSIFICATION:
         return {"accuracy": metrics["accuracy"]}
     loss = metrics.get("loss", metrics.get("mse", math.nan))

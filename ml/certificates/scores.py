@@ -26,7 +26,7 @@ from solvent.ml.capture.evaluation.reference import compare_rows
 from solvent.ml.capture.evaluation.task_files import EvaluationFile
 from solvent.ml.certificates.loading import CannotLoad, has_library, load_with_library, with_certified_weights
 from solvent.ml.certificates.other_compilers import describe_other_compiler
-from solvent.ml.certificates.overlap import warn_of_overlap
+from solvent.ml.certificates.overlap import report_overlap
 from solvent.ml.certificates.recomputing import restore_omitted
 from solvent.ml.certificates.score_programs import (
     compiling,
@@ -144,7 +144,7 @@ class _Checker:
         if config.doubt:
             findings.warnings.append(f"In {name_score(score)}, {config.doubt}.")
         if check.file is not None:
-            warn_of_overlap(findings, own, check.file, name_score(score))
+            report_overlap(findings, own, check.file, score)
             self._confirm_with_file(score, config)
         is_recomputed = findings.get_claim(score.path).standing is Standing.CHECKED
         if self._from_folder and check.spot_check and (has_library(self._verified) or not is_recomputed):

@@ -137,7 +137,7 @@ def _read(
 
 def _leaves_open(verified: Verified, reading: _Reading) -> bool:
     """Return whether a task file differs from a folder, or says nothing of what that certifies first."""
-    if reading.error or len(reading.findings.unconfirmed) > len(verified.findings.unconfirmed):
+    if reading.error or set(reading.findings.unconfirmed) - set(verified.findings.unconfirmed):
         return True
     return reading.outcome.training is None if has_training(verified.certified) else not reading.outcome.has_score
 

@@ -225,8 +225,7 @@ def describe_training(
         findings.established += _establish(certified, weights, ends)
         findings.assumed[:0] = _assume(certified)
         findings.warnings += _warn_of_tasks(certified)
-        findings.objections += object_to_chain(certified.require_chain(), COMPUTATION)
-        findings.objections += _object_to_audits(certified)
+        findings.objections += object_to_training(certified)
     return findings
 
 
@@ -437,7 +436,9 @@ def object_to_chain(chain: Chain, subject: str) -> Iterator[Objection]:
         yield Objection(DEVELOPMENT, subject, "its chain has publicly known keys", reason)
 
 
-def _object_to_audits(certified: Certified) -> Iterator[Objection]:
+def object_to_training(certified: Certified) -> Iterator[Objection]:
+    """Yield the objections to a model's chain and to the audits of its tasks."""
+    yield from object_to_chain(certified.require_chain(), COMPUTATION)
     lineage = list(certified.lineage.values())
     # A reduced certificate shows that a public task was audited, but not by whom. That is only a warning.
     known = [task for task in lineage if task.is_private or task.replays is not None or not task.is_audited]

@@ -20,6 +20,7 @@ from solvent.version import VERSION
 from tests.compat.builds import CURRENT, WORKERS, Build, are_workers_ready, wait_for, worker_arguments
 from tests.compat.surface import DATA
 from tests.support.sealed import LAST_RELEASE, unpack_release
+from tests.support.verdicts import ACCEPTING
 
 VALIDATORS = 4
 """While one is down, finality needs the votes of all others, old and new."""
@@ -123,5 +124,5 @@ def test_finality_continues_and_a_task_in_flight_settles_with_nobody_slashed(tmp
 
         release.solvent("task", "result", f"0x{task_id.hex()}", "--url", client.url, "--folder", tmp_path / "model")
         genesis = f"0x{client.block_hash(0).hex()}"
-    report = CURRENT.solvent("verify", tmp_path / "model", "--genesis", genesis, "--json")
+    report = CURRENT.solvent("verify", tmp_path / "model", "--genesis", genesis, *ACCEPTING, "--json")
     assert json.loads(report)["verdict"] == "verified"

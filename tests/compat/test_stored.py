@@ -36,6 +36,7 @@ from tests.compat.surface import DATA
 from tests.support.archives import extract_tar
 from tests.support.node import running_node
 from tests.support.releases import LaterRequest, change_compiler, raise_compiler_version
+from tests.support.verdicts import ACCEPTING
 
 
 def each(*patterns: str) -> pytest.MarkDecorator:
@@ -181,7 +182,7 @@ def test_a_compiled_task_trains_to_the_same_bits(file: Path) -> None:
 def verify(file: Path, folder: Path, *options: object) -> dict[str, Any]:
     """What ``solvent verify`` reports offline about a folder of the release that made a file."""
     genesis = "0x" + expected(file)["genesis"]["genesis-dev.json"]
-    words = ("verify", folder, "--genesis", genesis, "--json", *options)
+    words = ("verify", folder, "--genesis", genesis, *ACCEPTING, "--json", *options)
     return json.loads(CliRunner().invoke(root.solvent, [str(word) for word in words]).stdout)
 
 

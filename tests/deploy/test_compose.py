@@ -49,7 +49,9 @@ def test_a_new_network_certifies_a_task_on_the_newest_runtime(
     machine: Machine, neighbour: Machine, tmp_path: Path
 ) -> None:
     machine.run(commands_under("Docker Compose", "guides/running-a-network.md"))
-    report = json.loads(machine.run("docker compose run --rm cli verify mnist-model --genesis $GENESIS --json"))
+    report = json.loads(
+        machine.run("docker compose run --rm cli verify mnist-model --genesis $GENESIS --accept development --json")
+    )
     assert report["ok"]
     assert not report["lacks"]
     assert [match["kind"] for match in machine.call("rpc", "explorer_search", "mnist")] == ["task"]
@@ -226,4 +228,4 @@ def test_the_last_release_is_updated_node_by_node_and_upgraded_by_a_vote_during_
     genesis = machine.call("rpc", "chain_getBlockHash", "0")
     for task in (honest, forged):
         machine.run(f"docker compose run --rm cli task result {task['task']} --folder {task['name']}")
-        machine.run(f"docker compose run --rm cli verify {task['name']} --genesis {genesis}")
+        machine.run(f"docker compose run --rm cli verify {task['name']} --genesis {genesis} --accept development")

@@ -9,10 +9,10 @@ from typing import Any
 import torch
 
 import solvent
-from solvent.certificates import verify_folder
 from tests.finetuning import tiny
 from tests.finetuning.changing import train_in_library
 from tests.support.notebook import Notebook
+from tests.support.verdicts import verify_accepting
 
 
 def assert_trains_as_lightning(build: Callable[[], tuple[Any, ...]]) -> None:
@@ -33,4 +33,4 @@ def assert_certified_as_trained(build: Callable[[], Any], notebook: Notebook) ->
     ours = build()
     solvent.train(ours, certify=notebook.folder / "result", **notebook.terms)
     torch.testing.assert_close(ours.model.state_dict(), expected, rtol=0, atol=1e-6)
-    assert not verify_folder(notebook.folder / "result", notebook.site.genesis).weights.uncertified
+    assert not verify_accepting(notebook.folder / "result", notebook.site.genesis).weights.uncertified

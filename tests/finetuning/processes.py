@@ -27,6 +27,7 @@ from tests.finetuning import tiny
 from tests.finetuning.model_folders import capture_here
 from tests.support.audit import require_sound_chain
 from tests.support.sealed import release_environment
+from tests.support.verdicts import ACCEPTING
 from tests.support.waiting import until
 
 SCRIPT = """
@@ -120,7 +121,7 @@ class Network:
     def require_script_confirmed(self, machine: Path) -> list[str]:
         """Replay all that the machine's folder ``model`` certifies, and check that it is the script's training. Return
         the warnings."""
-        trusted = ("--genesis", self.client.genesis_hash().hex())
+        trusted = ("--genesis", self.client.genesis_hash().hex(), *ACCEPTING)
         checks = ("--task", str(self.folder / "task.py"), "--replay", "all")
         with mock.patch.object(task_files, "run_capture", capture_here):
             result = CliRunner().invoke(verify, [str(machine / "model"), *trusted, *checks, "--json"])

@@ -34,7 +34,7 @@ from transformers import AutoModelForCausalLM, AutoModelForSequenceClassificatio
 from trl import SFTConfig, SFTTrainer
 
 import solvent
-from solvent.certificates import Unconfirmed, verify_folder
+from solvent.certificates import Unconfirmed
 from solvent.downloads.url_policy import Reach
 from solvent.formats.model_format import read_format
 from solvent.ml.capture import compiler
@@ -56,6 +56,7 @@ from tests.support.chain import account
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
 from tests.support.submitting import fetch_model
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
 TEXTS = ["w0 w2 w4", "w1 w3 w5 w1 w3"]
@@ -98,7 +99,7 @@ def predict(model: Any, tokenizer: Any) -> torch.Tensor:
 
 
 def assert_predicts_alike(notebook: Notebook, folder: str, loader: Any, trainer: Any) -> None:
-    verify_folder(folder, notebook.site.genesis)
+    verify_accepting(folder, notebook.site.genesis)
     loaded = predict(loader.from_pretrained(folder), AutoTokenizer.from_pretrained(folder))
     torch.testing.assert_close(loaded, predict(trainer.model, trainer.processing_class), rtol=1e-5, atol=1e-6)
 
@@ -112,7 +113,7 @@ def test_the_best_part_is_certified_with_its_tokenizer_here_and_for_a_third_part
     train(notebook, trainer, certify="model")
     best, last = notebook.tasks
     assert trainer.state.best_global_step == 4
-    assert verify_folder("model", notebook.site.genesis).certified.last.id == best
+    assert verify_accepting("model", notebook.site.genesis).certified.last.id == best
     assert_predicts_alike(notebook, "model", AutoModelForSequenceClassification, trainer)
     card = ModelCard.load(Path("model", "README.md"))
     assert (card.data.library_name, card.data.base_model) == ("transformers", None)
@@ -124,7 +125,7 @@ def test_the_best_part_is_certified_with_its_tokenizer_here_and_for_a_third_part
     notebook.move_to("elsewhere")
     trained = fetch_model(notebook.me, last)  # this part has no init program of its own
     trained.certify("fetched", notebook.client)
-    verify_folder("fetched", notebook.site.genesis)
+    verify_accepting("fetched", notebook.site.genesis)
     companions = trained.model_format.companions
     assert companions.keys() == {"chat_template.jinja", "tokenizer.json", "tokenizer_config.json"}
     assert all(Path("fetched", path).read_bytes() == Path("model", path).read_bytes() for path in companions)
@@ -135,7 +136,7 @@ def test_the_best_part_is_certified_with_its_tokenizer_here_and_for_a_third_part
     assert "unusable without" in Path("evicted", "README.md").read_text()
     with warnings.catch_warnings(action="error"):
         trained.certify("fetched", notebook.client)  # the folder's own files still serve
-    verify_folder("fetched", notebook.site.genesis)
+    verify_accepting("fetched", notebook.site.genesis)
 
 
 @pytest.mark.parametrize("has_adapter", [False, True], ids=["causal", "adapter"])
@@ -175,7 +176,7 @@ def test_an_adapters_folder_has_the_statistics_that_training_changed_in_its_base
             if isinstance(module, torch.nn.BatchNorm2d):
                 module.eval()
     train(notebook, model, None, optimizer, samples, steps=2, batch_size=4, certify="model")
-    verify_folder("model", notebook.site.genesis)
+    verify_accepting("model", notebook.site.genesis)
     assert any(name.endswith("running_mean") for name in load_file("model/adapter_model.safetensors"))
     for loaded in (PeftModel.from_pretrained(load("base"), "model"), load("model")):
         torch.testing.assert_close(loaded(**samples).logits, model.eval()(**samples).logits)
@@ -193,7 +194,7 @@ def test_a_folder_without_the_weights_of_a_routers_transformer_is_not_verified(n
     trainer = SentenceTransformerTrainer(model, arguments, rows, loss=MultipleNegativesRankingLoss(model))
     train(notebook, trainer, certify="model")
     with pytest.raises(Unconfirmed, match="query_0_Transformer/model"):
-        verify_folder("model", notebook.site.genesis)
+        verify_accepting("model", notebook.site.genesis)
 
 
 @pytest.mark.thorough(except_cases=["dense"])
@@ -212,7 +213,7 @@ def test_a_sentence_transformers_folder_gives_its_embeddings_to_a_third_party(
     (task_id,) = notebook.tasks
     notebook.move_to("elsewhere")
     fetch_model(notebook.me, task_id).certify("model", notebook.client)
-    assert "1_Pooling/config.json" in verify_folder("model", notebook.site.genesis).weights.model_format.companions
+    assert "1_Pooling/config.json" in verify_accepting("model", notebook.site.genesis).weights.model_format.companions
     torch.testing.assert_close(SentenceTransformer("model").encode(TEXTS), model.encode(TEXTS), rtol=1e-5, atol=1e-6)
     assert ModelCard.load(Path("model", "README.md")).data.library_name == "sentence-transformers"
 
@@ -263,10 +264,10 @@ def test_a_training_that_was_paid_without_a_fixed_tokenizer_is_not_paid_again(
     train(notebook, build_classifier(**options), certify="model")
     assert len(notebook.tasks) == 2
     if end == "while sending":  # that task has never arrived, so the one that is paid has the tokenizer
-        assert verify_folder("model", notebook.site.genesis).weights.model_format.companions
+        assert verify_accepting("model", notebook.site.genesis).weights.model_format.companions
         return
     assert earlier <= notebook.tasks.keys()
-    assert not verify_folder("model", notebook.site.genesis).weights.model_format.companions
+    assert not verify_accepting("model", notebook.site.genesis).weights.model_format.companions
     assert "The task fixed no tokenizer" in capsys.readouterr().out
 
 
@@ -327,7 +328,7 @@ def test_a_call_says_that_the_folder_lacks_what_a_callback_changed_after_trainin
     trainer = build_classifier(Changing())
     train(notebook, trainer, certify="model")
     assert read_unsaved_changes(capsys) == difference
-    verify_folder("model", notebook.site.genesis)
+    verify_accepting("model", notebook.site.genesis)
     loaded = AutoModelForSequenceClassification.from_pretrained("model")
     torch.testing.assert_close(predict(loaded, AutoTokenizer.from_pretrained("model")), trained[-1])
 
@@ -406,7 +407,7 @@ def test_lightning_writes_the_folder(notebook: Notebook) -> None:
     trainer = lightning.Trainer(max_epochs=1, logger=False, enable_checkpointing=False, enable_progress_bar=False)
     module, samples = Mean(), torch.arange(8.0)[:, None]
     train(notebook, trainer, module, DataLoader(samples, batch_size=2), certify="model")  # type: ignore[arg-type]
-    verify_folder("model", notebook.site.genesis)
+    verify_accepting("model", notebook.site.genesis)
     assert load_file("model/model.safetensors")["value"] == module.value != 0
 
 

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from solvent.certificates import verify_folder
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.certificates.replaying import Loss, replay_folder
 from tests.solvent.certificates.scripts import check, describe_claim, publish
 from tests.solvent.certificates.verifying import verify
 from tests.support.notebook import Notebook
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.thorough
 ACCUMULATING = """
@@ -60,7 +60,7 @@ def test_a_step_is_an_optimizer_update(notebook: Notebook) -> None:
     assert "12 steps" not in card + str(document)
 
     losses: list[Loss] = []
-    replay_folder(verify_folder("model", notebook.site.genesis), Options(replay="all"), on_loss=losses.append)
+    replay_folder(verify_accepting("model", notebook.site.genesis), Options(replay="all"), on_loss=losses.append)
     assert [(loss.step, loss.steps) for loss in losses] == [(1, 4), (2, 4), (3, 4), (4, 4)]
 
 

@@ -17,7 +17,6 @@ from datasets import Dataset
 from peft import LoraConfig, get_peft_model
 
 import solvent
-from solvent.certificates import verify_folder
 from solvent.certificates.scores import name_results, name_statement
 from solvent.ml.capture.evaluation.config import as_evaluated, describe_evaluation, split_trainer
 from solvent.ml.capture.evaluation.programs import build_step, build_task_step
@@ -35,6 +34,7 @@ from tests.solvent.certificates.verifying import verify
 from tests.support.evaluations import copying_labels, evaluate_locally, terms_of
 from tests.support.hub import REPOSITORY, running_hub
 from tests.support.notebook import Notebook
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
 OPTIONS = {"use_cpu": True, "save_strategy": "no", "disable_tqdm": True, "report_to": [], "output_dir": "out"}
@@ -68,7 +68,7 @@ def test_a_fine_tuned_classifier_has_the_trainers_accuracy_and_its_loader_refuse
     evaluation = solvent.evaluate(trainer, certify="model", **terms_of(notebook))
 
     own = trainer.evaluate()
-    (score,) = verify_folder("model", notebook.site.genesis).scores
+    (score,) = verify_accepting("model", notebook.site.genesis).scores
     assert score.metrics["accuracy"] == own["eval_accuracy"] < 1
     assert score.metrics["loss"] == pytest.approx(own["eval_loss"], abs=1e-5)
     assert score.task.spec.base in notebook.tasks
@@ -148,7 +148,7 @@ def test_a_false_configuration_fails_without_the_evaluation_that_fixed_it(notebo
     assert "hidden_act" in verify(notebook.site, Path("model"), "--task", "task.py")["error"]
 
     # A class of another model type would be checked in place of the model that users load.
-    verified = verify_folder("model", notebook.site.genesis)
+    verified = verify_accepting("model", notebook.site.genesis)
     assert type(load_with_library(verified)) is type(model)
     configuration = Path("model/config.json")
     configuration.write_text(configuration.read_text().replace("LlamaForCausalLM", "MistralForCausalLM"))
@@ -180,7 +180,7 @@ def test_an_adapter_on_a_half_precision_base_is_scored_and_another_base_is_notic
     Path("task.py").write_text(ADAPTER_FILE)
     solvent.evaluate(model, rows, certify="model", **terms_of(notebook))
 
-    assert any(name.endswith(":bf16") for name in verify_folder("model", notebook.site.genesis).weights.omitted)
+    assert any(name.endswith(":bf16") for name in verify_accepting("model", notebook.site.genesis).weights.omitted)
     checks = [("--task", "task.py"), ("--data", "rows", "--spot-check", 9)]
     documents = [verify(notebook.site, Path("model"), *check) for check in checks]
     assert [document.get("error") for document in documents] == [None, None]

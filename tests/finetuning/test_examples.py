@@ -26,6 +26,7 @@ from tests.finetuning import tiny, tiny_vision
 from tests.solvent.certificates.verifying import list_standings
 from tests.support.hub import REPOSITORY, cache_commit
 from tests.support.notebook import Notebook
+from tests.support.verdicts import ACCEPTING
 
 EXAMPLES = Path(__file__).parents[2] / "examples" / "finetuning"
 SCRIPTS = {
@@ -63,7 +64,7 @@ def assert_replays_for_a_stranger(folder: Path, genesis: bytes | None, base: Pat
     environment |= {"HOME": str(home), "HF_HUB_OFFLINE": "1", "SOLVENT_INSTRUCTION_SET": "baseline"}
     arguments = ["verify", str(folder), "--replay", "all", "--json"]
     if genesis is not None:
-        arguments += ["--genesis", f"0x{genesis.hex()}"]
+        arguments += ["--genesis", f"0x{genesis.hex()}", *ACCEPTING]
     if base.exists():
         arguments += ["--base", str(base)]
     command = [sys.executable, "-c", WITHOUT_LIBRARIES, *arguments]

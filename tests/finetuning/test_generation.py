@@ -26,7 +26,7 @@ from lm_eval.models.huggingface import HFLM
 from lm_eval.tasks import TaskManager
 
 from solvent.bench.market.harness.accounts import account
-from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder
+from solvent.certificates import InvalidCertificate, Unconfirmed
 from solvent.certificates.claims import Standing
 from solvent.cli.verify import command as verify
 from solvent.machine.directories import data_path
@@ -47,6 +47,7 @@ from tests.finetuning.model_folders import save_adapter, save_gemma
 from tests.solvent.certificates.chains import SOLVER
 from tests.support.evaluations import copying_labels, terms_of
 from tests.support.notebook import Notebook
+from tests.support.verdicts import ACCEPTED, ACCEPTING, verify_accepting
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
 PAGE = Path(__file__).parents[2] / "docs" / "guides" / "evaluation.md"
@@ -188,18 +189,18 @@ def test_a_wrong_draft_is_corrected_within_one_budget_and_paid_once(notebook: No
         build_model(notebook, certify="model").generate_until(ask())
     assert "has 4 certified texts" in Path("model", "README.md").read_text()
     with pytest.raises(InvalidCertificate, match=r"for 1 of 5 prompts\. An evaluation refuted"):
-        SolventLM.from_folder("model", notebook.site.genesis).generate_until(ask())
+        SolventLM.from_folder("model", notebook.site.genesis, accept=ACCEPTED).generate_until(ask())
 
     assert build_model(notebook, certify="model").generate_until(ask()) == expected
     assert build_model(notebook, budget=0, batch_size=2).generate_until(ask()[::-1]) == expected[::-1]
     assert [spec.data.sample_count for spec in notebook.tasks.values()] == [5, 1]
     assert re.findall(r"has (\d) certified texts", Path("model", "README.md").read_text()) == ["5"]
-    arguments = ["model", "--genesis", notebook.site.genesis.hex()]
+    arguments = ["model", "--genesis", notebook.site.genesis.hex(), *ACCEPTING]
     shown = CliRunner().invoke(verify, arguments)
     assert shown.exit_code == 0
     assert "certified 4 of 5 generated texts; SolventLM.from_folder" in shown.stdout
     assert json.loads(CliRunner().invoke(verify, [*arguments, "--json"]).stdout)["certifiedTexts"] == 5
-    assert SolventLM.from_folder("model", notebook.site.genesis).generate_until(ask()) == expected
+    assert SolventLM.from_folder("model", notebook.site.genesis, accept=ACCEPTED).generate_until(ask()) == expected
 
 
 def test_a_tie_goes_to_the_lowest_token_before_anything_is_paid(notebook: Notebook, monkeypatch: Any) -> None:
@@ -233,7 +234,7 @@ def test_a_bfloat16_model_is_drafted_and_corrected_in_float32(notebook: Notebook
     assert not torch.equal(logits, logits.bfloat16().float())
     assert model.model.get_input_embeddings().weight.dtype == torch.bfloat16
     for spot_check in (None, 5):
-        reader = SolventLM.from_folder("model", notebook.site.genesis, spot_check=spot_check)
+        reader = SolventLM.from_folder("model", notebook.site.genesis, accept=ACCEPTED, spot_check=spot_check)
         assert reader.generate_until(ask(max_gen_toks=20)) == expected
 
 
@@ -331,7 +332,7 @@ def test_a_folder_answers_only_with_whole_unchanged_texts_of_the_same_prompts(no
     genesis = notebook.site.genesis
     shorter = ask(*PROMPTS[:2], max_gen_toks=3)
     expected = build_judge().generate_until(shorter)
-    reader = SolventLM.from_folder("model", genesis)
+    reader = SolventLM.from_folder("model", genesis, accept=ACCEPTED)
     with forbid_generating():
         assert reader.generate_until(shorter) == expected
     with pytest.raises(InvalidCertificate, match="is cut before its stop"):
@@ -358,18 +359,18 @@ def test_a_folder_answers_only_with_whole_unchanged_texts_of_the_same_prompts(no
     for lines in forgeries:
         path.write_text("".join(json.dumps(line) + "\n" for line in [*lines, *others]))
         with pytest.raises(InvalidCertificate, match=r"\.jsonl (was changed|is not the token ids)"):
-            SolventLM.from_folder("model", genesis)
+            SolventLM.from_folder("model", genesis, accept=ACCEPTED)
     path.unlink()
     with pytest.raises(Unconfirmed, match=r"The texts of .* are missing"):
-        verify_folder("model", genesis)
+        verify_accepting("model", genesis)
 
     with forbid_generating():
         build_model(notebook, certify="model", budget=0).generate_until(ask())
-    assert verify_folder("model", genesis).ok
+    assert verify_accepting("model", genesis).ok
     card = Path("model", "README.md")
     card.write_text(card.read_text().replace("value: 5.0", "value: 6.0"))
     with pytest.raises(Unconfirmed, match="differs from the certified scores"):
-        verify_folder("model", genesis)
+        verify_accepting("model", genesis)
 
 
 @pytest.mark.thorough
@@ -377,13 +378,15 @@ def test_a_false_program_certifies_no_text_even_next_to_an_honest_score(notebook
     model = build_model(notebook, certify="model")
     with copying_labels(), forging_a_draft(2):
         model.generate_until(ask())
-    verified = verify_folder("model", notebook.site.genesis)
+    verified = verify_accepting("model", notebook.site.genesis)
     (score,) = verified.scores
     assert verified.findings.get_claim(score.path).standing is Standing.PUBLISHER
     assert len(model._find_refuted(score.drafts)) == 1  # the same rows, with the honest program
     for spot_check, cause in ((None, "ran another program"), (5, "differs from PyTorch")):
         with pytest.raises(InvalidCertificate, match=cause):
-            SolventLM.from_folder("model", notebook.site.genesis, spot_check=spot_check).generate_until(ask())
+            SolventLM.from_folder(
+                "model", notebook.site.genesis, accept=ACCEPTED, spot_check=spot_check
+            ).generate_until(ask())
 
 
 class ConfirmingRunner(FaultyRunner):

@@ -31,6 +31,7 @@ from tests.finetuning.model_folders import REQUESTS, save_adapter, save_gemma
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.evaluations import copying_labels, terms_of
 from tests.support.notebook import Notebook
+from tests.support.verdicts import ACCEPTED, ACCEPTING
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
 MAX_LENGTH = 10
@@ -79,11 +80,15 @@ def test_the_harness_gets_its_own_scores_from_the_network_and_from_the_folder(no
     notebook.move_to("reader")
     before = notebook.tasks.keys()
     for spot_check in (None, 5):
-        reader = SolventLM.from_folder("model", notebook.site.genesis, spot_check=spot_check, max_length=MAX_LENGTH)
+        reader = SolventLM.from_folder(
+            "model", notebook.site.genesis, accept=ACCEPTED, spot_check=spot_check, max_length=MAX_LENGTH
+        )
         with warnings.catch_warnings(record=True, action="always") as caught:
             assert run_tasks(reader, *KINDS)["results"] == proven["results"]
         assert any("are the publisher's word" in str(warning.message) for warning in caught) == bool(spot_check)
-    shown = CliRunner().invoke(verify, ["model", "--genesis", notebook.site.genesis.hex(), "--verbose"]).stdout
+    shown = (
+        CliRunner().invoke(verify, ["model", "--genesis", notebook.site.genesis.hex(), *ACCEPTING, "--verbose"]).stdout
+    )
     assert "requests of lm-eval" in shown
     assert "accuracy" not in shown + Path("model", "README.md").read_text()
     with pytest.raises(InvalidCertificate, match="has no evaluation of these"):
@@ -96,7 +101,7 @@ def test_results_of_workers_that_the_publisher_chose_are_its_word(notebook: Note
     request = replace(notebook.terms["request"], readers=tuple(to_ss58(account(name)) for name in (SOLVER, VERIFIER)))
     run_tasks(make_model(notebook, certify="public"), "choice", count=2)
     run_tasks(make_model(notebook, certify="public", request=request), "rolling", count=2)
-    reader = SolventLM.from_folder("public", notebook.site.genesis, max_length=MAX_LENGTH)
+    reader = SolventLM.from_folder("public", notebook.site.genesis, accept=ACCEPTED, max_length=MAX_LENGTH)
     with pytest.warns(UserWarning, match="chose the workers of this private task"):
         run_tasks(reader, "rolling", count=2)
 
@@ -126,7 +131,7 @@ def test_the_folder_of_a_bfloat16_model_is_loaded_as_it_was_evaluated(notebook: 
         options["peft"] = "lora"
     proven = SolventLM(certify="model", **options, **terms_of(notebook)).loglikelihood(REQUESTS)
     for spot_check in (None, 8):
-        reader = SolventLM.from_folder("model", notebook.site.genesis, spot_check=spot_check)
+        reader = SolventLM.from_folder("model", notebook.site.genesis, accept=ACCEPTED, spot_check=spot_check)
         assert reader.model.get_input_embeddings().weight.dtype == torch.bfloat16
         assert reader.loglikelihood(REQUESTS) == proven
 

@@ -19,7 +19,6 @@ from click.testing import CliRunner
 from torch.utils.data import DataLoader
 
 import solvent
-from solvent.certificates import verify_folder
 from solvent.certificates.saved_evidence import evidence_folder
 from solvent.cli.verify import command
 from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, list_runs
@@ -32,6 +31,7 @@ from tests.finetuning.long_loop import ROWS, Classifier, build_trainer
 from tests.solvent.certificates.chains import prune_settled, shorten_retention
 from tests.solvent.certificates.verifying import list_standings, verify
 from tests.support.notebook import Notebook
+from tests.support.verdicts import ACCEPTING, verify_accepting
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
 SAVING: dict[str, Any] = {"save_strategy": "steps", "save_steps": 4, "eval_strategy": "steps", "eval_steps": 4}
@@ -91,7 +91,7 @@ def prune(notebook: Notebook) -> None:
 
 def replay_elsewhere(notebook: Notebook, source: object) -> dict[str, Any]:
     notebook.move_to("reader")
-    options = ["--json", "--genesis", notebook.site.genesis.hex(), "--task", str(source), "--replay", "all"]
+    options = ["--json", "--genesis", notebook.site.genesis.hex(), *ACCEPTING, "--task", str(source), "--replay", "all"]
     report: dict[str, Any] = json.loads(CliRunner().invoke(command, ["model", *options], catch_exceptions=False).stdout)
     assert report["verdict"] == "verified", report
     standings = {claim["subject"]: claim["standing"] for claim in report["claims"]}
@@ -101,7 +101,7 @@ def replay_elsewhere(notebook: Notebook, source: object) -> dict[str, Any]:
 
 
 def list_lacking(notebook: Notebook) -> list[list[str]]:
-    certified = verify_folder("model", notebook.site.genesis).certified
+    certified = verify_accepting("model", notebook.site.genesis).certified
     return [certified.list_lacking(task) for task in certified.lineage.values()]
 
 

@@ -18,13 +18,13 @@ from transformers.optimization import Adafactor
 from transformers.training_args import OptimizerNames
 
 import solvent
-from solvent.certificates import verify_folder
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.libraries import optimizer_names
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.capture.optim.optimizers import UnsupportedOptimizer
 from tests.finetuning.trainers_in_parts import EVERY_TWO, Reporter, X, Y, make
 from tests.support.notebook import Notebook
+from tests.support.verdicts import verify_accepting
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 TRAINED = ["adafactor", *optimizer_names.OF_BITSANDBYTES]
@@ -58,7 +58,7 @@ def test_a_trainer_ends_in_the_librarys_weights_and_state_and_verifies(
     solvent.train(trainer, certify=tmp_path / "result", **notebook.terms)
     torch.testing.assert_close(trainer.model.state_dict(), plain.model.state_dict(), rtol=0, atol=1e-6)
     assert_same_state(trainer.optimizer, plain.optimizer)
-    assert not verify_folder(tmp_path / "result", notebook.site.genesis).weights.uncertified
+    assert not verify_accepting(tmp_path / "result", notebook.site.genesis).weights.uncertified
 
 
 @pytest.mark.thorough

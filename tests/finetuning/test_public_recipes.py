@@ -17,7 +17,6 @@ from transformers import Trainer
 from transformers.models.llama import modeling_llama
 
 import solvent
-from solvent.certificates import verify_folder
 from solvent.cli import verify
 from solvent.ml.capture import compiler
 from solvent.ml.capture.compiler import compile_task
@@ -46,6 +45,7 @@ from tests.finetuning.transformers_trainers import ROWS, assert_trains_alike, bu
 from tests.solvent.certificates.scripts import check, publish
 from tests.support.notebook import Notebook
 from tests.support.object_states import describe_model
+from tests.support.verdicts import verify_accepting
 
 pytestmark = [pytest.mark.extended, pytest.mark.thorough, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 SCRIPT = """
@@ -71,7 +71,7 @@ def test_a_recipe_ends_in_the_librarys_weights_and_its_folder_verifies(name: str
     ours = RECIPES[name]()
     solvent.train(ours, certify="model", **notebook.terms)
     torch.testing.assert_close(ours.model.state_dict(), expected, rtol=0, atol=5e-6)
-    assert verify_folder(Path("model"), notebook.site.genesis).ok
+    assert verify_accepting(Path("model"), notebook.site.genesis).ok
 
 
 @pytest.mark.parametrize("name", ["experts", "dpo on an adapter", "prompts that are not pooled", "neftune"])
@@ -97,14 +97,14 @@ def test_experts_in_half_precision_are_evaluated_between_parts(notebook: Noteboo
     trainer.args.eval_strategy = "steps"
     solvent.train(trainer, certify="model", **notebook.terms)
     assert any("eval_loss" in entry for entry in trainer.state.log_history)
-    assert verify_folder(Path("model"), notebook.site.genesis).ok
+    assert verify_accepting(Path("model"), notebook.site.genesis).ok
 
 
 def test_dpo_continues_an_adapter_that_the_network_has_trained(notebook: Notebook) -> None:
     first = build_sft(adapt_llama)
     solvent.train(first, **notebook.terms)
     solvent.train(build_preferences(lambda: first.model), certify="model", include_data=True, **notebook.terms)
-    assert verify_folder(Path("model"), notebook.site.genesis).ok
+    assert verify_accepting(Path("model"), notebook.site.genesis).ok
 
 
 def test_a_base_that_holds_the_second_adapter_is_not_called_checkable(capsys: pytest.CaptureFixture[str]) -> None:

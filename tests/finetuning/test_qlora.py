@@ -51,6 +51,7 @@ from tests.finetuning.model_folders import capture_here
 from tests.solvent.certificates.verifying import list_standings, verify
 from tests.support.notebook import Notebook
 from tests.support.submitting import fetch_model
+from tests.support.verdicts import ACCEPTED
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 TOKENS = (torch.arange(20)[:, None] * 3 + torch.arange(8)) % 50 + 6
@@ -433,7 +434,7 @@ def test_the_harness_reads_an_adapters_texts_from_its_folder(dtype: torch.dtype,
     requests = [Instance("generate_until", {}, (f"w{word}", {"until": [], "max_gen_toks": 3}), 0) for word in range(4)]
     terms: dict[str, Any] = {"budget": 50, "account": notebook.me, "request": notebook.terms["request"]}
     texts = SolventLM(model, tokenizer=tiny.build_tokenizer(), certify="model", **terms).generate_until(requests)
-    assert SolventLM.from_folder("model", notebook.site.genesis).generate_until(requests) == texts
+    assert SolventLM.from_folder("model", notebook.site.genesis, accept=ACCEPTED).generate_until(requests) == texts
 
 
 @pytest.mark.thorough

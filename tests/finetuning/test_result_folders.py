@@ -16,7 +16,7 @@ from safetensors.torch import load_file, load_model, save_file
 from transformers import AutoConfig, AutoModel, AutoModelForCausalLM, AutoModelForSequenceClassification
 
 import solvent
-from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates import InvalidCertificate
 from solvent.certificates.verifying import hash_file
 from solvent.formats.model_format import ADAPTER_FILE, read_format
 from solvent.ml.capture.model_folder.saving import describe_format
@@ -29,6 +29,7 @@ from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.chain import account
 from tests.support.notebook import Notebook
 from tests.support.submitting import fetch_model
+from tests.support.verdicts import verify_accepting
 
 TOKENS = (torch.arange(8)[:, None] + torch.arange(6)) % 20
 DATA = {"input_ids": TOKENS, "labels": TOKENS}
@@ -119,7 +120,7 @@ def test_llama_loads_from_the_file_and_folder_that_a_third_party_fetches(noteboo
     load_model(again := llama(), tmp_path / "model.safetensors")
     for loaded in (again, AutoModelForCausalLM.from_pretrained(tmp_path / "folder")):
         torch.testing.assert_close(loaded.state_dict(), model.state_dict(), rtol=0, atol=0)
-    assert not verify_folder(tmp_path / "folder", notebook.site.genesis).weights.uncertified
+    assert not verify_accepting(tmp_path / "folder", notebook.site.genesis).weights.uncertified
 
 
 def test_an_adapter_folder_loads_and_its_certificate_covers_names_and_configuration(
@@ -141,7 +142,7 @@ def test_an_adapter_folder_loads_and_its_certificate_covers_names_and_configurat
     }
     assert all("lora_" in name for name in load_file(folder / ADAPTER_FILE))
     assert PeftModel.from_pretrained(llama().bfloat16(), folder)(**DATA).loss == model(**DATA).loss
-    verified = verify_folder(folder, genesis)
+    verified = verify_accepting(folder, genesis)
     confirm_inputs(verified, bundle, bundle.folder)
     assert score_model(verified, bundle, 1), verified.findings.warnings
 
@@ -152,7 +153,7 @@ def test_an_adapter_folder_loads_and_its_certificate_covers_names_and_configurat
         change(path)
         certificate.write_text(text.replace(digest, hash_file(path)))
         with pytest.raises(InvalidCertificate, match=message):
-            verify_folder(folder, genesis)
+            verify_accepting(folder, genesis)
         path.write_bytes(own)
         certificate.write_text(text)
 
@@ -173,5 +174,5 @@ def test_the_configuration_of_a_private_task_stays_off_the_chain(notebook: Noteb
     assert (public.weights_file, public.files) == (ADAPTER_FILE, {})
     fetch_model(notebook.me, task).certify(tmp_path / "adapter", notebook.site.client)
     assert PeftModel.from_pretrained(llama(), tmp_path / "adapter")(**DATA).loss == model(**DATA).loss
-    verified = verify_folder(tmp_path / "adapter", notebook.site.genesis, accept_unconfirmed=True)
+    verified = verify_accepting(tmp_path / "adapter", notebook.site.genesis, accept_unconfirmed=True)
     assert (verified.ok, verified.uncovered) == (False, ["adapter_config.json"])

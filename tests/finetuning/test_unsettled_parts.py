@@ -19,7 +19,6 @@ import solvent
 from solvent.amounts import TOKEN
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.in_process import SUBMITTER
-from solvent.certificates import verify_folder
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.engine import interim_parts, pay_once
 from solvent.ml.submitter.errors import NoResult
@@ -47,6 +46,7 @@ from tests.finetuning.trainers_in_parts import (
 )
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.notebook import Notebook
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
 BEST = EVERY_TWO | {"load_best_model_at_end": True}
@@ -95,7 +95,7 @@ def test_parts_do_not_wait_but_the_end_of_training_does_within_the_printed_maxim
     assert seen[-1] == ["settled"] * 3
     assert_alike(trainer, train_locally(tmp_path / "plain", load_best_model_at_end=True))
     assert list_files(tmp_path / "ours") == ["checkpoint-2", "checkpoint-4", "checkpoint-6"]
-    verified = verify_folder("model", notebook.site.genesis)
+    verified = verify_accepting("model", notebook.site.genesis)
     assert list(verified.certified.lineage) == list(reversed(notebook.tasks))
     assert len({spec.seed for spec in notebook.tasks.values()}) == 3
 
@@ -138,7 +138,7 @@ def test_a_refuted_proof_ends_the_call_leaves_no_checkpoint_and_the_same_call_tr
     assert_alike(trainer, train_locally(tmp_path / "plain", load_best_model_at_end=True))
     (journal,) = list_runs().values()
     assert [entry.task for entry in journal.entries if entry.round == 0] == [first]
-    assert list(verify_folder("model", notebook.site.genesis).certified.lineage)[-1] == first
+    assert list(verify_accepting("model", notebook.site.genesis).certified.lineage)[-1] == first
 
 
 def kill_after_first_checkpoint(trainer: Any, terms: dict[str, Any]) -> None:
@@ -174,7 +174,7 @@ def kill_until_all_have_settled(notebook: Notebook, folder: Path) -> None:
 
 def test_a_part_that_is_paid_has_its_lineage(notebook: Notebook, tmp_path: Path) -> None:
     kill_until_all_have_settled(notebook, tmp_path / "ours")
-    assert list(verify_folder("model", notebook.site.genesis).certified.lineage) == list(reversed(notebook.tasks))
+    assert list(verify_accepting("model", notebook.site.genesis).certified.lineage) == list(reversed(notebook.tasks))
 
 
 @pytest.mark.thorough
@@ -184,7 +184,7 @@ def test_a_lineage_that_did_not_fit_beside_its_task_is_reported_if_it_is_lost(
     with mock.patch.object(interim_parts, "MAXIMUM_CALLS", 1):
         kill_until_all_have_settled(notebook, tmp_path / "ours")
     assert "`solvent verify --task` cannot confirm" in caplog.text
-    assert len(verify_folder("model", notebook.site.genesis).certified.lineage) == 1
+    assert len(verify_accepting("model", notebook.site.genesis).certified.lineage) == 1
 
 
 def test_the_checkpoint_of_a_killed_call_is_not_resumed_if_its_proof_is_refuted(
@@ -230,7 +230,7 @@ def test_an_adapter_on_a_base_in_half_precision_trains_and_is_certified(notebook
     arguments = TrainingArguments("out", max_steps=4, save_steps=2, per_device_train_batch_size=2, **QUIET)
     trainer = Trainer(model, arguments, train_dataset=rows, callbacks=[Reporter()] if has_callback else [])
     solvent.train(trainer, compare=False, certify="model", **notebook.terms)
-    assert len(verify_folder("model", notebook.site.genesis).certified.lineage) == (2 if has_callback else 1)
+    assert len(verify_accepting("model", notebook.site.genesis).certified.lineage) == (2 if has_callback else 1)
     middle, last, certified = (
         load_file(Path(folder, "adapter_model.safetensors"))
         for folder in ("out/checkpoint-2", "out/checkpoint-4", "model")
@@ -267,7 +267,7 @@ def test_the_submitter_certifies_a_cut_part_after_the_chain_has_pruned_its_progr
 
     with mock.patch.object(client, "read", read_pruned):
         trained.certify("model", client)
-    certified = verify_folder("model", notebook.site.genesis).certified
+    certified = verify_accepting("model", notebook.site.genesis).certified
     assert certified.list_lacking(certified.last) == []
     assert "Last micro-batch of the program: 8 of 8, in 2 tasks" in Path("model", "README.md").read_text()
 

@@ -22,7 +22,7 @@ from sentence_transformers import SentenceTransformer
 from transformers import AutoModelForCausalLM, AutoModelForSequenceClassification, AutoTokenizer
 
 import solvent
-from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder
+from solvent.certificates import InvalidCertificate, Unconfirmed
 from solvent.certificates.findings import OUTDATED_FORMAT, STATED_FORMAT
 from solvent.certificates.statement import CERTIFICATE_FILE
 from solvent.certificates.verifying import LOADS_DIFFERENTLY
@@ -40,6 +40,7 @@ from tests.solvent.certificates.chains import forge_certificate, read_evidence, 
 from tests.solvent.certificates.verifying import verify
 from tests.support.notebook import Notebook
 from tests.support.submitting import submit_task
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.usefixtures("library_warnings")
 TEXTS = ["w0 w2 w4", "w1 w3 w5 w1 w3"]
@@ -300,7 +301,7 @@ def test_a_changed_folder_that_is_verified_loads_as_the_untouched_one(
 ) -> None:
     original = get_folder(gallery, kind)
     genesis = gallery.notebook.site.genesis
-    assert verify_folder(original, genesis).ok
+    assert verify_accepting(original, genesis).ok
     expected = LOADERS[kind](original)
     verdicts = set()
     for seed in seeds:
@@ -312,7 +313,7 @@ def test_a_changed_folder_that_is_verified_loads_as_the_untouched_one(
                 change(folder, gallery.spare, random)
                 rewrite_digests(folder)
         try:
-            verify_folder(folder, genesis)
+            verify_accepting(folder, genesis)
         except InvalidCertificate as error:
             verdicts.add(type(error))
         else:
@@ -330,7 +331,7 @@ def test_the_spare_files_do_change_what_a_loader_does(gallery: CertifiedFolders,
             (folder / source.relative_to(gallery.spare)).parent.mkdir(exist_ok=True)
             shutil.copy(source, folder / source.relative_to(gallery.spare))
         assert not torch.equal(run_language_model(folder), run_language_model(original))
-        assert not verify_folder(folder, gallery.notebook.site.genesis, accept_unconfirmed=True).ok
+        assert not verify_accepting(folder, gallery.notebook.site.genesis, accept_unconfirmed=True).ok
 
 
 def test_a_modules_tensor_counts_only_in_the_modules_own_file(gallery: CertifiedFolders, tmp_path: Path) -> None:
@@ -342,7 +343,7 @@ def test_a_modules_tensor_counts_only_in_the_modules_own_file(gallery: Certified
         save_file(tensors, module_path)
         rewrite_digests(folder)
         with pytest.raises(InvalidCertificate, match=cause):
-            verify_folder(folder, gallery.notebook.site.genesis)
+            verify_accepting(folder, gallery.notebook.site.genesis)
 
     refuse(module | {"linear.bias": module["linear.bias"] + 1}, "`linear.bias` in 2_Dense/model.safetensors differs")
     with safe_open(folder / "model.safetensors", "pt") as file:
@@ -448,13 +449,13 @@ def test_parts_that_started_from_unsettled_proofs_are_confirmed_with_their_batch
     def train(name: str) -> dict[str, Any]:
         trainer = runpy.run_path(str(file))["build"]()
         solvent.train(trainer, name=name, certify=tmp_path / name, compare=False, **gallery.notebook.terms)
-        assert len(verify_folder(tmp_path / name, site.genesis).certified.lineage) == 3
+        assert len(verify_accepting(tmp_path / name, site.genesis).certified.lineage) == 3
         return verify(site, tmp_path / name, "--task", file, "--replay", "all")
 
     document = train("honest")
     assert document["ok"], document
     assert not any("Of the schedule's" in warning for warning in document["warnings"])
-    *_, first = verify_folder(tmp_path / "honest", site.genesis).certified.lineage
+    *_, first = verify_accepting(tmp_path / "honest", site.genesis).certified.lineage
     compiled = task_files.tasks_folder() / first.hex()
     inputs = ("--data", compiled / "data.safetensors", "--base", compiled / "start.safetensors")
     assert verify(site, tmp_path / "honest", "--replay", "all", *inputs)["ok"]
@@ -489,7 +490,7 @@ def test_the_configuration_has_the_token_ids_that_the_trainer_takes_from_the_tok
     trainer = runpy.run_path(str(file))["build"]()
     folder = tmp_path / "model"
     solvent.train(trainer, certify=folder, compare=False, **gallery.notebook.terms)
-    assert verify_folder(folder, gallery.notebook.site.genesis).ok
+    assert verify_accepting(folder, gallery.notebook.site.genesis).ok
     inputs = AutoTokenizer.from_pretrained(folder)(TEXTS, padding=True, return_tensors="pt")
     loaded = AutoModelForSequenceClassification.from_pretrained(folder)
     assert torch.equal(loaded(**inputs).logits, trainer.model.eval()(**inputs).logits)
@@ -510,7 +511,7 @@ def test_a_round_that_changes_the_model_gets_a_folder_of_its_own_files(
         trainer.model.config.hidden_act = "relu"
         trainer.model.model.layers[0].mlp.act_fn = torch.nn.ReLU()
         solvent.train(trainer, certify=folder, compare=False, **notebook.terms)
-        assert verify_folder(folder, notebook.site.genesis).ok
+        assert verify_accepting(folder, notebook.site.genesis).ok
         tokens = torch.arange(6, 12)[None]
         loaded = AutoModelForCausalLM.from_pretrained(folder)
         assert torch.equal(loaded(tokens).logits, trainer.model.eval()(tokens).logits)
@@ -573,7 +574,7 @@ def test_a_scripts_adapter_on_a_base_that_it_rounded_to_half_precision_is_confir
     file.write_text(COMMON + HALF_ADAPTER.format(callbacks))
     trainer = runpy.run_path(str(file))["build"]()
     solvent.train(trainer, name=tmp_path.name, certify=tmp_path / "model", **gallery.notebook.terms)
-    assert len(verify_folder(tmp_path / "model", gallery.notebook.site.genesis).certified.lineage) == 1 + bool(
+    assert len(verify_accepting(tmp_path / "model", gallery.notebook.site.genesis).certified.lineage) == 1 + bool(
         callbacks
     )
     document = verify(gallery.notebook.site, tmp_path / "model", "--task", file, "--replay", "all")

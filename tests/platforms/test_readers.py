@@ -19,6 +19,7 @@ from tests.platforms.conftest import Reader
 from tests.support.node import running_node
 from tests.support.notebook import Notebook
 from tests.support.tiers import PROJECT, ROOT
+from tests.support.verdicts import ACCEPTING
 
 pytestmark = pytest.mark.timeout(1200)  # the first test of each reader downloads its Python
 
@@ -68,7 +69,9 @@ def model(tmp_path_factory: pytest.TempPathFactory) -> Model:
 
 
 def test_a_folder_is_verified_and_replayed(reader: Reader, model: Model) -> None:
-    done = reader.solvent("verify", model.folder, "--genesis", model.genesis, "--replay", "all", "--verbose")
+    done = reader.solvent(
+        "verify", model.folder, "--genesis", model.genesis, *ACCEPTING, "--replay", "all", "--verbose"
+    )
     assert done.stdout.startswith("Verified")
     assert "you replayed all" in done.stdout
     assert "Falling back to NumPy" in done.stderr
@@ -80,14 +83,14 @@ def test_a_flipped_bit_fails(reader: Reader, model: Model, tmp_path: Path) -> No
     weights = bytearray((folder / "model.safetensors").read_bytes())
     weights[-1] ^= 1
     (folder / "model.safetensors").write_bytes(weights)
-    assert reader.solvent("verify", folder, "--genesis", model.genesis, code=1).stdout.startswith("Failed")
+    assert reader.solvent("verify", folder, "--genesis", model.genesis, *ACCEPTING, code=1).stdout.startswith("Failed")
 
 
 def test_paths_are_reported_as_on_linux(reader: Reader, model: Model, tmp_path: Path) -> None:
     folder = shutil.copytree(model.folder, tmp_path / "model")
     (folder / "été").mkdir()
     (folder / "été/模型.bin").touch()
-    arguments = ("verify", folder, "--genesis", model.genesis, "--json")
+    arguments = ("verify", folder, "--genesis", model.genesis, *ACCEPTING, "--json")
     assert json.loads(reader.solvent(*arguments, code=3).stdout)["uncovered"] == ["été/模型.bin"]
     reader.solvent(*arguments, "--allow", "été\\模型.bin" if reader.is_windows else "été/模型.bin")
 

@@ -17,7 +17,6 @@ from safetensors.torch import save
 from torch import nn
 
 from solvent.bench.market.shard_faults import REQUEST, TurnTakingClient
-from solvent.certificates.verifying import verify_folder
 from solvent.cli.node.serving import build_base_command
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
@@ -50,6 +49,7 @@ from tests.solvent.certificates.chains import start_development
 from tests.support.chain import account, secret_key_of
 from tests.support.hub import COMMIT, REPOSITORY, Hub, running_hub
 from tests.support.node import running_node
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 FIRST, SECOND = (torch.cos(torch.arange(32 * 32.0) * k).reshape(32, 32).bfloat16() / 8 for k in (1, 2))
@@ -321,7 +321,7 @@ def test_the_certificate_names_the_base(bundle: Bundle, hub: Hub, tmp_path: Path
     site.market.chain.blobs |= {bundle.start_roots[key]: array.tobytes() for key, array in bundle.start.items()}
     site.market.run_to_status(name, "settled")
     fetch_trained(site.market.chain, name, bundle).certify(folder := tmp_path / "model", site.client)
-    assert verify_folder(folder, site.genesis).certified.last.base_url == hub.url(FILE)
+    assert verify_accepting(folder, site.genesis).certified.last.base_url == hub.url(FILE)
     assert json.loads((folder / "certificate.json").read_text())["predicate"]["tasks"][0]["base_model"] == hub.url(FILE)
     assert hub.url(FILE) in (folder / "README.md").read_text()
 

@@ -23,11 +23,12 @@ from solvent.formats.half_precision import find_halves
 from solvent.interception import TrainArguments
 from solvent.ml.certificates.differences import SCRIPT, Comparison, find_environment
 from solvent.ml.certificates.folder_tensors import map_model
-from solvent.ml.certificates.inputs import compare_training, read_base
+from solvent.ml.certificates.inputs import compare_training, object_to_seed, read_base
 from solvent.ml.certificates.parts import cut_inputs_of, keeps_seeds, list_parts, list_steps
 from solvent.ml.certificates.program_comparison import depends_on_seed
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.certificates.scripts.call import ScriptCall, get_model
+from solvent.ml.certificates.scripts.syntax import Syntax
 from solvent.ml.certificates.start_comparison import list_certified_draws
 from solvent.ml.progress import stage
 from solvent.ml.submitter.engine.pay_once import derive_order_seed
@@ -122,7 +123,7 @@ class TrainingMatcher:
     :ivar bundles: What each call compiled to.
     """
 
-    def __init__(self, verified: Verified, options: Options, scratch: Path, trains_once: bool) -> None:
+    def __init__(self, verified: Verified, options: Options, scratch: Path, syntax: Syntax) -> None:
         self.final: Attempt | None = None
         self.closest: Attempt | None = None
         self.first: Bundle | None = None
@@ -131,7 +132,8 @@ class TrainingMatcher:
         self._verified = verified
         self._options = options
         self._scratch = scratch
-        self._trains_once = trains_once
+        self._trains_once = syntax.trains_once
+        self._has_callbacks = syntax.has_callbacks
         self._trainings = list_trainings(verified.certified) if has_training(verified.certified) else []
         self._result: _Result | None = None
         self._trained = WeakSet[nn.Module]()
@@ -166,6 +168,8 @@ class TrainingMatcher:
             comparison.remarks.append(REDRAWN)
         if comparison.agrees and not _has_seed(call, comparison.bundle, parts):
             comparison.remarks.append(OTHER_SEED)
+            if call.is_seeded:
+                object_to_seed(comparison)
             if self._may_be_in_ensemble(attempt):
                 self.closest = attempt
                 return self._train_uncertified(call, self.bundles[-1])
@@ -198,14 +202,17 @@ class TrainingMatcher:
         if program := self._verified.certified.programs.get(spec.program):
             bundle = bundle.with_halves(find_halves(state_layout(check_bytes(program))))
         comparison = Comparison(bundle.with_program(spec.program), SCRIPT)
+        may_stop = self._has_callbacks and call.arguments.loop is not None
         if earlier is None:
-            compare_training(comparison, self._verified, parts, read_base(comparison, spec, self._options.base_file))
+            base_state = read_base(comparison, spec, self._options.base_file)
+            compare_training(comparison, self._verified, parts, base_state, may_stop)
             return Attempt(len(self.bundles), call, comparison, parts)
 
         before = earlier.attempt
         comparison.remarks += before.comparison.remarks
         comparison.findings.warnings += before.comparison.findings.warnings
-        compare_training(comparison, self._verified, parts, earlier.state)
+        comparison.findings.objections += before.comparison.findings.objections
+        compare_training(comparison, self._verified, parts, earlier.state, may_stop)
         continues_optimizer = call.advances and call.digest_optimizer() == earlier.optimizer
         has_same_optimizer = not call.carried if spec.init_program else continues_optimizer
         if not has_same_optimizer:

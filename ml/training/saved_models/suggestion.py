@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterable
 from pathlib import Path
 
 from solvent.certificates import InvalidCertificate, NotChecked
 from solvent.certificates.card import read_replay_base
 from solvent.certificates.evidence import show_hash
-from solvent.certificates.records import Certified, verify_evidence
+from solvent.certificates.findings import object_to_pools, object_to_training
+from solvent.certificates.objections import UNAUDITED
+from solvent.certificates.records import Certified, SettledTask, verify_evidence
 from solvent.certificates.scores import read_statement
-from solvent.certificates.standings import has_training, resumes_origin
+from solvent.certificates.standings import has_training, list_vouched, resumes_origin
 from solvent.certificates.verifying import find_weights_file, verify_unanchored
 from solvent.certificates.weights import name_model, read_file_format
 from solvent.ml.training.saved_models.evaluations import list_evaluations, read_certified, read_leaves
@@ -55,9 +58,19 @@ def suggest_verification(folder: Path) -> str:
         options = [*replay, "--task", "SCRIPT"]
     else:
         options = ["--genesis", show_hash(certified.chain.genesis)]
+        options += [word for name in _list_objections(certified, scores) for word in ("--accept", name)]
         if any(score.is_local for score in scores):
             options += ["--task", "SCRIPT"]
     return shlex.join(["solvent", "verify", str(folder), *options])
+
+
+def _list_objections(certified: Certified, scores: Iterable[SettledTask]) -> list[str]:
+    """Return the names of what a reader must accept to rely on a folder's chain."""
+    names = [objection.name for objection in object_to_training(certified)]
+    for score in scores:
+        if not score.is_local and (list_vouched(score) != set(score.segments) or any(object_to_pools([score], ""))):
+            names.append(UNAUDITED)
+    return list(dict.fromkeys(names))
 
 
 def _lacks_first_weights(folder: Path, certified: Certified) -> bool:

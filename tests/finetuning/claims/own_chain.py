@@ -26,6 +26,7 @@ from tests.finetuning.claims.verdicts import VERIFIED, Fault, Judgement, Rule
 from tests.finetuning.claims.worlds import Lab, World
 from tests.solvent.certificates.forging import NO_LIE, RESULTS_LIE, WEIGHTS_LIES, Forgery, Publisher
 from tests.support.seeds import seed_generators
+from tests.support.verdicts import ACCEPTING
 
 FORGED_KINDS = ("both", "continued", "scored", "private", "adapter", "transformers, both")
 SEEDS_PER_KIND = 50
@@ -88,7 +89,7 @@ def _choose_forgery(publisher: Publisher, random: Random) -> Forgery:
 
 
 def _list_options(world: World, case: OwnChain) -> Iterator[str]:
-    yield from ("--genesis", world.site.genesis.hex(), "--threads", "1", "--json")
+    yield from ("--genesis", world.site.genesis.hex(), *ACCEPTING, "--threads", "1", "--json")
     if case.replay:
         yield from ("--replay", case.replay)
     if case.has_task:

@@ -20,6 +20,7 @@ from tests.finetuning.claims.sentences import judge_sentence
 from tests.finetuning.claims.truth import COMPILED, Truth
 from tests.finetuning.claims.worlds import STRANGER, Lab, World
 from tests.support.seeds import seed_generators
+from tests.support.verdicts import ACCEPTING
 
 VERIFIED, FAILED, UNCONFIRMED, UNCHECKED = 0, 1, 3, 4
 VERDICTS = {VERIFIED: "verified", FAILED: "failed", UNCONFIRMED: "unconfirmed", UNCHECKED: "unchecked"}
@@ -105,7 +106,7 @@ def _verify(truth: Truth, folder: Path, *more: str) -> Output:
     node = world.node(case.options.node) if case.options.node not in ("", UNANCHORED) else None
     if case.forged == SIDE_CHAIN:
         node = world.lab.unrelated_node
-    trusted = ["--url", URL] if node else ["--genesis", world.site.genesis.hex()]
+    trusted = ["--url", URL, *ACCEPTING] if node else ["--genesis", world.site.genesis.hex(), *ACCEPTING]
     if case.options.node == UNANCHORED:
         trusted = []
     allowed = [word for name in list_allowed(world, case) for word in ("--allow", name)]

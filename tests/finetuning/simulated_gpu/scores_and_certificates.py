@@ -25,6 +25,7 @@ from tests.finetuning.simulated_gpu.device import GPU
 from tests.finetuning.simulated_gpu.placement import require_on_gpu
 from tests.support.evaluations import terms_of
 from tests.support.notebook import Notebook
+from tests.support.verdicts import ACCEPTING
 
 pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
 PLAIN = """
@@ -90,7 +91,7 @@ def test_a_script_and_its_score_are_verified_with_and_without_a_gpu(notebook: No
     for device in ("mps", "cpu"):
         notebook.move_to(f"reader with {device}")
         checks = ["--task", str(write_file(PLAIN, device)), "--replay", "all", "--json"]
-        result = CliRunner().invoke(verify, ["model", "--genesis", notebook.site.genesis.hex(), *checks])
+        result = CliRunner().invoke(verify, ["model", "--genesis", notebook.site.genesis.hex(), *ACCEPTING, *checks])
         assert result.exit_code == 0, result.output
         assert "compiles to the certified program" in result.stdout
 

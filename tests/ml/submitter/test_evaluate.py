@@ -21,7 +21,7 @@ from torch import nn
 import solvent
 from solvent.amounts import show_amount
 from solvent.bench.market.harness.in_process import SUBMITTER
-from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates import InvalidCertificate
 from solvent.certificates.scores import name_results, name_statement
 from solvent.certificates.verifying import hash_file
 from solvent.ml.capture.evaluation import compiler, programs, reference
@@ -41,6 +41,7 @@ from tests.support.chain import account, secret_key_of
 from tests.support.evaluations import copying_labels, evaluate_locally, terms_of
 from tests.support.notebook import Notebook
 from tests.support.submitting import fetch_model
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 TASK_FILE = """
@@ -119,7 +120,7 @@ def test_the_score_of_a_trained_model_joins_its_certificate(scored: Scored, fold
     predicted = scored.model.eval()(features).argmax(1)
     assert scored.evaluation.rows["predicted"].tolist() == predicted.tolist()
 
-    verified = verify_folder(folder, scored.notebook.site.genesis)
+    verified = verify_accepting(folder, scored.notebook.site.genesis)
     (score,) = verified.scores
     assert score.metrics == scored.evaluation.metrics
     assert score.metrics["accuracy"] == int((predicted == labels).sum()) / 37
@@ -134,13 +135,13 @@ def test_the_score_of_a_trained_model_joins_its_certificate(scored: Scored, fold
     assert list_standings(document)[score.path] == "publisher"
     assert "was edited" not in " ".join(document["warnings"])
     assert f"value: {score.metrics['accuracy']!r}" in (folder / "README.md").read_text()
-    assert verify_folder(folder, client=scored.notebook.site.client).scores
+    assert verify_accepting(folder, client=scored.notebook.site.client).scores
 
 
 def test_a_checkpoint_that_the_evaluation_lacks_confirms_no_score(scored: Scored, folder: Path) -> None:
-    block = verify_folder(folder, scored.notebook.site.genesis).certified.chain.block
+    block = verify_accepting(folder, scored.notebook.site.genesis).certified.chain.block
     later = scored.evaluate(batch_size=18, certify=folder)
-    verified = verify_folder(folder, checkpoint=block, accept_unconfirmed=True)
+    verified = verify_accepting(folder, checkpoint=block, accept_unconfirmed=True)
     assert not verified.ok
     assert later.task not in [score.task.id for score in verified.scores]
     assert len(scored.verify(folder, "--checkpoint", block.hex())["scores"]) == 2
@@ -397,7 +398,7 @@ def test_a_forged_statement_or_result_fails(scored: Scored, folder: Path) -> Non
             document["predicate"][key] = document["predicate"][key] | change if isinstance(change, dict) else change
         path.write_text(json.dumps(document))
         with pytest.raises(InvalidCertificate, match=cause):
-            verify_folder(folder, scored.notebook.site.genesis)
+            verify_accepting(folder, scored.notebook.site.genesis)
 
     refuse("score.metrics.accuracy differs", score={"metrics": scored.evaluation.metrics | {"accuracy": 1.0}})
     refuse("score.rows differs", score={"rows": 3700})

@@ -19,6 +19,7 @@ from solvent.runtime import codec
 from tests.solvent.certificates.verifying import list_standings, verify
 from tests.support.evaluations import terms_of
 from tests.support.notebook import Notebook
+from tests.support.verdicts import ACCEPTING
 
 pytestmark = [pytest.mark.extended, pytest.mark.thorough]
 FOLDER = Path("model")
@@ -83,7 +84,16 @@ def test_the_suggested_command_refutes_no_honest_score(notebook):
     np.savez("rows.npz", x=x.numpy(), y=y.numpy())
     solvent.evaluate(model, (x, y), dataset="clean", certify=FOLDER, **terms_of(notebook))
     solvent.evaluate(model, (x, y), dataset="dim", preprocess=lambda x: x / 2, certify=FOLDER, **terms_of(notebook))
-    arguments = [str(FOLDER), "--genesis", notebook.site.genesis.hex(), "--task", "train.py", "--data", "rows.npz"]
+    arguments = [
+        str(FOLDER),
+        "--genesis",
+        notebook.site.genesis.hex(),
+        *ACCEPTING,
+        "--task",
+        "train.py",
+        "--data",
+        "rows.npz",
+    ]
     suggested = CliRunner().invoke(command, arguments).output.partition("To check more: solvent verify")[2]
     assert CliRunner().invoke(command, shlex.split(suggested)).exit_code == 3
 

@@ -41,6 +41,7 @@ from tests.solvent.certificates.chains import read_evidence, rewrite_digests, wr
 from tests.solvent.certificates.extremes import EXTREMES
 from tests.solvent.certificates.local_folders import forge_local
 from tests.solvent.certificates.own_chain import OwnChain, edit_header, read_header
+from tests.support.verdicts import ACCEPTING
 
 SEED = 0
 MAX_SECONDS = 5
@@ -238,7 +239,13 @@ def measure(folder: Path, genesis: bytes | None, *options: str) -> VerifyRun:
     signal.setitimer(signal.ITIMER_PROF, MAX_SECONDS)
     try:
         with mock.patch.object(verify, "run_verification", run_if_small):
-            arguments = [str(folder), *(["--genesis", genesis.hex()] if genesis else []), "--threads", "1", *options]
+            arguments = [
+                str(folder),
+                *(["--genesis", genesis.hex(), *ACCEPTING] if genesis else []),
+                "--threads",
+                "1",
+                *options,
+            ]
             result = CliRunner().invoke(verify.command, arguments, catch_exceptions=False)
         ending, output = str(result.exit_code), result.output
     except _Stop as stop:

@@ -18,7 +18,7 @@ import torch
 
 import solvent
 from solvent import Run
-from solvent.certificates import InvalidCertificate, NotChecked, verify_folder
+from solvent.certificates import InvalidCertificate, NotChecked
 from solvent.certificates.validation import ProgramBudget
 from solvent.certificates.verifying import verify_unanchored
 from solvent.ml.certificates import shown_rows
@@ -37,6 +37,7 @@ from tests.solvent.certificates.own_chain import OwnChain
 from tests.solvent.certificates.verifying import capture_here, verify
 from tests.support.evaluations import terms_of
 from tests.support.notebook import Notebook
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 on_linux = pytest.mark.skipif(not Path("/proc/self/clear_refs").exists(), reason="needs Linux")
@@ -183,7 +184,7 @@ def test_a_task_that_the_chain_refuses_fails_without_a_replay(cause: str, dev: S
     chain = OwnChain(dev.copy(tmp_path / "model"))
     REFUSALS[cause](chain)
     with pytest.raises(InvalidCertificate, match=cause) as caught:
-        verify_folder(chain.folder, chain.publish())
+        verify_accepting(chain.folder, chain.publish())
     assert not isinstance(caught.value, NotChecked)
 
 
@@ -192,18 +193,18 @@ def test_a_spec_must_hash_to_its_id(dev: Settled, tmp_path: Path) -> None:
     task = OwnChain(folder).records["tasks 0"]
     forge_block(folder, {tasks.TASKS.key(dev.task): encode(replace(task, spec=replace(task.spec, seed=9)))})
     with pytest.raises(InvalidCertificate, match="its id is not the hash of its spec"):
-        verify_folder(folder, dev.site.genesis)
+        verify_accepting(folder, dev.site.genesis)
 
 
 def test_a_genesis_may_raise_the_limits_and_an_unknown_operator_accuses_nobody(dev: Settled, tmp_path: Path) -> None:
     chain = OwnChain(dev.copy(tmp_path / "long"))
     lengthen(chain, 2**31, 2**20)
-    assert len(verify_folder(chain.folder, chain.publish()).certified.last.segments) == 2_049
+    assert len(verify_accepting(chain.folder, chain.publish()).certified.last.segments) == 2_049
 
     chain = OwnChain(dev.copy(tmp_path / "later"))
     change_training(chain, Node("later_operator", (), (0,)))
     with pytest.raises(NotChecked, match="a later release"):
-        verify_folder(chain.folder, chain.publish())
+        verify_accepting(chain.folder, chain.publish())
 
 
 def test_a_tokenizer_with_too_many_values_is_not_parsed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -220,7 +221,7 @@ def test_the_task_of_a_score_is_validated_too(scored: Path, notebook: Notebook, 
     chain = OwnChain(folder, f"evaluations/{statement.name}")
     chain.change_spec(checkpoint_interval=0)
     with pytest.raises(InvalidCertificate, match=r"evaluations/.* a checkpoint every 0 steps"):
-        verify_folder(folder, chain.publish())
+        verify_accepting(folder, chain.publish())
 
 
 @pytest.mark.thorough

@@ -10,11 +10,11 @@ import pytest
 import yaml
 from markdown_it import MarkdownIt
 
-from solvent.certificates import verify_folder
 from solvent.certificates.card import CardDetails, escape_markdown, find_base_model, render_card
 from solvent.certificates.findings import Findings
 from solvent.certificates.records import Certified
 from tests.solvent.certificates.conftest import Settled
+from tests.support.verdicts import verify_accepting
 
 RENDERER = MarkdownIt("commonmark").enable(["strikethrough", "table"])
 PIECES = [*"\\`*_[]()<>&#!|~$-+.:/ 1a@", "<img src=x>", "&amp;", "https://a.b", "www.", "---", "[a](b)", "1. "]
@@ -22,7 +22,7 @@ PIECES = [*"\\`*_[]()<>&#!|~$-+.:/ 1a@", "<img src=x>", "&amp;", "https://a.b", 
 
 @pytest.fixture(scope="module")
 def certified(dev: Settled) -> Certified:
-    return verify_folder(dev.original, dev.site.genesis).certified
+    return verify_accepting(dev.original, dev.site.genesis).certified
 
 
 def read_front_matter(card: bytes) -> object:

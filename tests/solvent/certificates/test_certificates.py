@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from solvent.bench.market.growth import pruning_after
-from solvent.certificates import InvalidCertificate, finality, verify_folder, weights
+from solvent.certificates import InvalidCertificate, finality, weights
 from solvent.certificates.collecting import collect_evidence
 from solvent.certificates.evidence import verify_entries
 from solvent.certificates.records import NotSettled
@@ -34,6 +34,7 @@ from tests.solvent.certificates.chains import PLAN, SOLVER, VERIFIER, read_evide
 from tests.solvent.certificates.conftest import Settled
 from tests.support.chain import account
 from tests.support.first_runtimes import omit_later_calls
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 
@@ -43,7 +44,7 @@ def read_tasks(folder: Path) -> list[dict[str, object]]:
 
 
 def test_a_certificate_shows_who_replayed_which_segments_with_what_stake(dev: Settled) -> None:
-    verified, state = verify_folder(dev.original, dev.site.genesis), dev.site.market.state
+    verified, state = verify_accepting(dev.original, dev.site.genesis), dev.site.market.state
     last, [audit] = verified.certified.last, proofs.AUDITS.get(state, dev.task).audits
     assert last.replays == ((account(VERIFIER), audit.segments, last.task.estimate.verifier_lock),)
     assert (last.task.solver, last.stake) == (account(SOLVER), last.task.estimate.solver_lock)
@@ -58,26 +59,26 @@ def test_a_certificate_shows_who_replayed_which_segments_with_what_stake(dev: Se
 @pytest.mark.extended
 def test_a_tolerant_task_is_certified_with_its_assumption(dev: Settled, tmp_path: Path) -> None:
     name = dev.site.settle(PLAN._replace(salt=20, mode="tolerant"))
-    findings = verify_folder(dev.site.certify(name, tmp_path / "model"), dev.site.genesis).findings
+    findings = verify_accepting(dev.site.certify(name, tmp_path / "model"), dev.site.genesis).findings
     assert any("in tolerant mode, replays do not compare bits" in line for line in findings.assumed)
 
 
 def test_a_lineage_leads_through_continued_tasks_and_merges(dev: Settled, tmp_path: Path) -> None:
     second = dev.site.settle(PLAN._replace(salt=1, base=dev.task))
     third = dev.site.settle(PLAN._replace(salt=2), origin=second)
-    verified = verify_folder(dev.site.certify(third, tmp_path / "model"), dev.site.genesis)
+    verified = verify_accepting(dev.site.certify(third, tmp_path / "model"), dev.site.genesis)
     assert list(verified.certified.lineage) == [third, second, dev.task]
     assert "3 tasks, all settled: 1 continued another task, and 1 started" in " ".join(verified.findings.established)
     assert len(verified.findings.warnings) == 1
     evidence = read_evidence(tmp_path / "model")
     write_evidence(tmp_path / "model", replace(evidence, entries=evidence.entries[:-1]))
     with pytest.raises(InvalidCertificate, match="no proof of storage key"):
-        verify_folder(tmp_path / "model", dev.site.genesis)
+        verify_accepting(tmp_path / "model", dev.site.genesis)
 
 
 def test_a_later_part_that_draws_from_fewer_samples_is_another_training(dev: Settled, tmp_path: Path) -> None:
     folder = dev.site.certify(dev.site.settle(PLAN._replace(salt=2011, base=dev.task)), tmp_path / "model")
-    certified = verify_folder(folder, dev.site.genesis).certified
+    certified = verify_accepting(folder, dev.site.genesis).certified
     part = certified.last
     assert continues_training(certified, part)
     spec = replace(part.spec, data=replace(part.spec.data, sample_count=part.spec.data.sample_count - 1))
@@ -99,7 +100,7 @@ def test_a_task_gets_no_certificate_before_its_settlement_is_final(dev: Settled)
 def test_a_private_tasks_certificate_holds_only_what_the_chain_shows(dev: Settled, tmp_path: Path) -> None:
     name = dev.site.settle(PLAN._replace(salt=4, readers=(SOLVER, VERIFIER)))
     folder = dev.site.certify(name, tmp_path / "model")
-    assert "private task" in " ".join(verify_folder(folder, dev.site.genesis).findings.assumed)
+    assert "private task" in " ".join(verify_accepting(folder, dev.site.genesis).findings.assumed)
     assert not (folder / SCALARS_FILE).exists()
     evidence = read_evidence(folder)
     assert evidence == collect_evidence(dev.site.client, name), "anybody can collect it, without keys"
@@ -116,14 +117,14 @@ def test_a_sealed_runtime_gives_a_reduced_certificate_that_names_what_it_lacks(
     site = start_development(tmp_path, version)
     with pruning_after(version, 10) if version > 1 else nullcontext():  # version 1 never prunes
         name = site.settle()
-        verified = verify_folder(site.certify(name, tmp_path / "fresh"), site.genesis)
+        verified = verify_accepting(site.certify(name, tmp_path / "fresh"), site.genesis)
         assert read_tasks(tmp_path / "fresh")[0]["lacks"] == ["record", "stakes"]
         assert len(verified.certified.last.replayed) == 3
         assert "Reduced certificate. For the task it lacks: a permanent" in verified.findings.warnings[-1]
         site.market.play(lambda: False, 15)
     if version == 2:
         late = site.certify(name, tmp_path / "late", has_bundle=False)
-        verified = verify_folder(late, site.genesis, accept_unconfirmed=True)
+        verified = verify_accepting(late, site.genesis, accept_unconfirmed=True)
         assert "lacks the init program" in verified.findings.unconfirmed[0]
         assert read_tasks(tmp_path / "late")[0]["lacks"] == ["record", "stakes", "replays", "checkpoints", "programs"]
         assert "At least one verifier passed its audit." in verified.findings.established
@@ -138,7 +139,7 @@ def test_a_pruned_record_comes_from_the_settling_block_and_must_match_its_hash(t
     assert SETTLEMENTS.get(site.market.state, name) is None
     folder = site.certify(name, tmp_path / "archive", has_bundle=False)
     assert read_tasks(folder) == read_tasks(tmp_path / "fresh")
-    assert len(verify_folder(tmp_path / "fresh", client=site.client, now=0).findings.warnings) == 1
+    assert len(verify_accepting(tmp_path / "fresh", client=site.client, now=0).findings.warnings) == 1
     evidence = read_evidence(folder)
     [copy] = evidence.archived
     for forged in (
@@ -147,7 +148,7 @@ def test_a_pruned_record_comes_from_the_settling_block_and_must_match_its_hash(t
     ):
         write_evidence(folder, replace(evidence, archived=(forged,)))
         with pytest.raises(InvalidCertificate, match="does not match the hash that the chain keeps"):
-            verify_folder(folder, site.genesis)
+            verify_accepting(folder, site.genesis)
 
     def prune(method: str, params: tuple[object, ...], result: object) -> object:
         if method == "state_getStorage" and params[1] is not None:
@@ -161,7 +162,7 @@ def test_a_pruned_record_comes_from_the_settling_block_and_must_match_its_hash(t
 
 def test_a_network_with_a_publicly_known_validator_key_gets_a_warning(network: Settled) -> None:
     def warns() -> bool:
-        warnings = verify_folder(network.original, network.site.genesis).findings.warnings
+        warnings = verify_accepting(network.original, network.site.genesis).findings.warnings
         return any("publicly known keys" in line for line in warnings)
 
     assert not warns()
@@ -174,26 +175,27 @@ def test_a_network_with_a_publicly_known_validator_key_gets_a_warning(network: S
 
 def test_a_proof_leads_from_a_trusted_block_through_every_validator_set(network: Settled) -> None:
     folder, genesis, blocks = network.original, network.site.genesis, read_evidence(network.original).blocks
-    chain = verify_folder(folder, genesis).certified.chain
+    chain = verify_accepting(folder, genesis).certified.chain
     assert len(blocks) >= 2
     assert (chain.validators, chain.is_development) == (3, False)
 
     def warns(age: float, **trusted: bytes) -> bool:
-        warnings = verify_folder(folder, now=chain.time + age, **trusted).findings.warnings
+        warnings = verify_accepting(folder, now=chain.time + age, **trusted).findings.warnings
         return any("longer than the unbonding period" in line for line in warnings)
 
     change = header_hash(blocks[0].header)
     assert not warns(0, checkpoint=change)
     assert (
-        "former validators could forge that" in verify_folder(folder, None, change, now=chain.time).findings.assumed[1]
+        "former validators could forge that"
+        in verify_accepting(folder, None, change, now=chain.time).findings.assumed[1]
     )
     assert warns(chain.slashable + 1, checkpoint=change)
     assert warns(chain.slashable + 1, genesis=genesis)
     assert not warns(chain.slashable + 1, checkpoint=chain.block)
     with pytest.raises(InvalidCertificate, match="does not contain the checkpoint"):
-        verify_folder(folder, checkpoint=bytes(32))
+        verify_accepting(folder, checkpoint=bytes(32))
     with pytest.raises(InvalidCertificate, match="anybody can start a chain"):
-        verify_folder(folder)
+        verify_accepting(folder)
 
 
 def test_a_trusted_block_is_assumed_to_end_its_era(network: Settled) -> None:
@@ -208,10 +210,10 @@ def test_a_node_renews_a_proof_from_any_checkpoint(network: Settled, dev: Settle
     site, proven = network.site, read_evidence(network.original).blocks[-1].header.number
     site.market.run(lambda: site.ledger.finalized_number > proven + 2)
     now, checkpoint = site.market.now, site.ledger.hash_at(proven + 1)
-    findings = verify_folder(network.original, checkpoint=checkpoint, client=site.client, now=now).findings
+    findings = verify_accepting(network.original, checkpoint=checkpoint, client=site.client, now=now).findings
     assert f"Finalized block {site.ledger.finalized_number}, from" in findings.established[-1]
     with pytest.raises(BadAnswer, match="another network"):
-        verify_folder(dev.original, client=site.client, now=now)
+        verify_accepting(dev.original, client=site.client, now=now)
 
 
 def test_a_folder_with_a_readme_of_its_own_is_not_overwritten(dev: Settled, tmp_path: Path) -> None:

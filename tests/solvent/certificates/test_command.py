@@ -30,6 +30,7 @@ from solvent.runtime.vm.program import Node
 from tests.solvent.certificates.chains import PLAN, SUBMITTER, start_development
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.verifying import list_standings, verify
+from tests.support.verdicts import ACCEPTING
 
 WEIGHTS = {"w": np.eye(32, dtype="f4")}
 
@@ -40,7 +41,14 @@ def test_verification_needs_no_socket_numpy_or_torch(network: Settled) -> None:
         "import socket, sys; sys.modules.update(numpy=None, torch=None, safetensors=None); "
         "socket.socket.connect = None; from solvent.cli.main import main; main()"
     )
-    arguments = ["verify", str(network.original), "--genesis", "0x" + network.site.genesis.hex(), "--verbose"]
+    arguments = [
+        "verify",
+        str(network.original),
+        "--genesis",
+        "0x" + network.site.genesis.hex(),
+        *ACCEPTING,
+        "--verbose",
+    ]
     done = subprocess.run([sys.executable, "-c", script, *arguments], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert all(words in done.stdout for words in ("Established:", "a set of 3 validators", "Assumed:"))
@@ -51,7 +59,7 @@ def test_verification_needs_no_socket_numpy_or_torch(network: Settled) -> None:
 
 def test_the_first_screen_has_each_claim_and_the_command_that_checks_more(dev: Settled, tmp_path: Path) -> None:
     folder = dev.site.certify(dev.site.settle(PLAN._replace(salt=2010), WEIGHTS), tmp_path / "model")
-    arguments = [str(folder), "--genesis", "0x" + dev.site.genesis.hex()]
+    arguments = [str(folder), "--genesis", "0x" + dev.site.genesis.hex(), *ACCEPTING]
     first, *lines = CliRunner().invoke(command, arguments).stdout.splitlines()
     assert first == f"Verified {folder}"
     assert [re.split(r"\s{2,}", line.strip())[:2] for line in lines[1:4]] == [
@@ -182,7 +190,10 @@ def test_a_start_from_another_training_is_confirmed_only_by_its_state(dev: Settl
     document = verify(dev.site, folder, *options, "--replay", "all", "--base", tmp_path / "other.safetensors")
     assert document["verdict"] == "unconfirmed"
     assert "you checked" not in json.dumps(document["claims"])
-    assert "--base STATE" in CliRunner().invoke(command, [str(folder), "--genesis", dev.site.genesis.hex()]).output
+    assert (
+        "--base STATE"
+        in CliRunner().invoke(command, [str(folder), "--genesis", dev.site.genesis.hex(), *ACCEPTING]).output
+    )
 
 
 @pytest.mark.extended

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates import InvalidCertificate
 from solvent.certificates.evidence import NotChecked
 from solvent.certificates.folder import APPLE_DOUBLE, list_others, scan_folder
 from solvent.certificates.redirects import find_redirects
@@ -17,6 +17,7 @@ from solvent.formats.model_format import ModelFormat
 from tests.solvent.certificates.chains import PLAN
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.model_formats import FORMAT
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 ATTRIBUTES = APPLE_DOUBLE + b"\0\2\0\0Mac OS X"
@@ -40,7 +41,7 @@ def clone_as_on_windows(folder: Path) -> Path:
 
 
 def test_git_converts_no_line_endings_of_a_new_folder(configured: Settled, tmp_path: Path) -> None:
-    assert verify_folder(clone_as_on_windows(configured.copy(tmp_path / "model")), configured.site.genesis).ok
+    assert verify_accepting(clone_as_on_windows(configured.copy(tmp_path / "model")), configured.site.genesis).ok
 
 
 def test_a_folders_own_git_attributes_are_kept_and_extended_once(configured: Settled, tmp_path: Path) -> None:
@@ -50,7 +51,7 @@ def test_a_folders_own_git_attributes_are_kept_and_extended_once(configured: Set
         configured.site.certify(configured.task, folder, has_bundle=False)
     lines = (folder / ".gitattributes").read_text().splitlines()
     assert (lines[0], len(lines)) == ("* text=auto", len(set(lines)))
-    assert verify_folder(clone_as_on_windows(folder), configured.site.genesis).ok
+    assert verify_accepting(clone_as_on_windows(folder), configured.site.genesis).ok
 
 
 def test_converted_line_endings_of_an_older_folder_are_named(configured: Settled, tmp_path: Path) -> None:
@@ -58,10 +59,10 @@ def test_converted_line_endings_of_an_older_folder_are_named(configured: Settled
     (folder / ".gitattributes").unlink()
     config = clone_as_on_windows(folder) / "config.json"
     with pytest.raises(NotChecked, match=r"`config\.json` has other line endings"):
-        verify_folder(config.parent, configured.site.genesis)
+        verify_accepting(config.parent, configured.site.genesis)
     config.write_bytes(config.read_bytes().replace(b"8", b"9"))
     with pytest.raises(InvalidCertificate, match="was changed"):
-        verify_folder(config.parent, configured.site.genesis)
+        verify_accepting(config.parent, configured.site.genesis)
 
 
 @pytest.mark.parametrize("name", ["model.safetensors", "scalars.bin", "certificate.json"])
@@ -69,7 +70,7 @@ def test_a_git_lfs_pointer_is_named(dev: Settled, tmp_path: Path, name: str) -> 
     folder = dev.copy(tmp_path / "model")
     (folder / name).write_text(f"version https://git-lfs.github.com/spec/v1\noid sha256:{'0' * 64}\nsize 99\n")
     with pytest.raises(NotChecked, match=f"`{name}` is a Git LFS pointer"):
-        verify_folder(folder, dev.site.genesis)
+        verify_accepting(folder, dev.site.genesis)
 
 
 def test_an_interrupted_download_of_the_weights_is_named(dev: Settled, tmp_path: Path) -> None:
@@ -77,16 +78,16 @@ def test_an_interrupted_download_of_the_weights_is_named(dev: Settled, tmp_path:
     content = path.read_bytes()
     path.write_bytes(content[:-100])
     with pytest.raises(NotChecked, match="is truncated: download it again"):
-        verify_folder(path.parent, dev.site.genesis)
+        verify_accepting(path.parent, dev.site.genesis)
     path.write_bytes(content + b"\0")
     with pytest.raises(InvalidCertificate, match="was changed"):
-        verify_folder(path.parent, dev.site.genesis)
+        verify_accepting(path.parent, dev.site.genesis)
 
 
 def test_a_download_without_the_step_scalars_verifies(dev: Settled, tmp_path: Path) -> None:
     folder = dev.copy(tmp_path / "model")
     (folder / "scalars.bin").unlink()
-    assert verify_folder(folder, dev.site.genesis).scalars is None
+    assert verify_accepting(folder, dev.site.genesis).scalars is None
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from solvent.bench.market.harness.tasks import START, TOLERANCE, TRAINING, TaskTerms
-from solvent.certificates import InvalidCertificate, NotChecked, verify_folder
+from solvent.certificates import InvalidCertificate, NotChecked
 from solvent.certificates.evidence import show_hash
 from solvent.certificates.statement import CERTIFICATE_FILE, DEEP_PREDICATE_TYPE, POOL_PREDICATE_TYPE, encode_statement
 from solvent.certificates.validation import DEEP_DISTINCT, ProgramBudget
@@ -33,6 +33,7 @@ from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.extremes import add_ancestors, change_training, end_with_fault
 from tests.solvent.certificates.own_chain import OwnChain
 from tests.solvent.certificates.verifying import verify
+from tests.support.verdicts import verify_accepting
 
 FILL = Node("fill", (0, 1), ())
 UPPER_BOUND = "the pool of verifiers is an upper bound"
@@ -62,7 +63,7 @@ def test_a_pool_is_an_upper_bound_if_the_chain_had_no_schedule(
 ) -> None:
     change_training(chain, *[FILL] * (nodes - len(TRAINING.nodes)))
     chain.records["options 0"] = tasks.Options(recompute=recompute)
-    verified = verify_folder(chain.folder, chain.publish())
+    verified = verify_accepting(chain.folder, chain.publish())
     findings = verified.findings
     assert any(UPPER_BOUND in warning for warning in findings.warnings) == is_upper_bound
     assert any(sentence.startswith("At most 1 of 1 verifier") for sentence in findings.established) == is_upper_bound
@@ -82,14 +83,14 @@ def test_a_publisher_cannot_hide_that_a_pool_is_an_upper_bound(chain: OwnChain) 
     del statement["predicate"]["tasks"][0]["pool"]["upper_bound"]
     file.write_text(json.dumps(statement))
     with pytest.raises(InvalidCertificate, match="pool differs from what the chain recorded"):
-        verify_folder(chain.folder, genesis)
+        verify_accepting(chain.folder, genesis)
 
 
 def test_without_its_program_a_pool_may_be_an_upper_bound(chain: OwnChain) -> None:
     chain.records["options 0"] = tasks.Options(recompute=True)
     genesis = chain.publish()
     forge_certificate(chain.folder, replace(read_evidence(chain.folder), programs=(encode(START),)))
-    warnings = verify_folder(chain.folder, genesis).findings.warnings
+    warnings = verify_accepting(chain.folder, genesis).findings.warnings
     assert any("may be only an upper bound" in warning for warning in warnings)
 
 
@@ -98,14 +99,14 @@ def test_many_inputs_make_a_program_deep(chain: OwnChain) -> None:
     add_ancestors(chain, [replace(START, inputs=START.inputs + inputs, state=(Named("w", MAX_EXACT_INPUTS),))])
     chain.change_spec(1, start=chain.records["tasks 0"].final_root)
     chain.records["origins 0"] = (proofs.Origin(chain.ids[1], chain.records["tasks 0"].final_root, 1, MAX_INPUTS),)
-    certified = verify_folder(chain.folder, chain.publish()).certified
+    certified = verify_accepting(chain.folder, chain.publish()).certified
     assert [task.is_deep for task in certified.lineage.values()] == [False, True]
 
 
 def test_a_fault_at_the_end_of_a_deep_program_fails_without_a_replay(chain: OwnChain) -> None:
     add_ancestors(chain, [end_with_fault(lengthen_init(MAX_NODES))])
     with pytest.raises(InvalidCertificate, match="value 1048576 does not exist") as caught:
-        verify_folder(chain.folder, chain.publish())
+        verify_accepting(chain.folder, chain.publish())
     assert not isinstance(caught.value, NotChecked)
 
 
@@ -113,7 +114,7 @@ def test_a_tolerant_task_has_no_deep_init_program(chain: OwnChain) -> None:
     add_ancestors(chain, [lengthen_init(MAX_NODES)])
     chain.change_spec(1, mode=tasks.TOLERANT, precision="bf16", tau_max=TOLERANCE)
     with pytest.raises(InvalidCertificate, match="needs exact mode"):
-        verify_folder(chain.folder, chain.publish())
+        verify_accepting(chain.folder, chain.publish())
 
 
 @pytest.mark.thorough
@@ -146,7 +147,7 @@ def test_the_budget_suffices_for_the_longest_program() -> None:
 def test_a_program_with_too_many_distinct_nodes_is_not_checked_and_accuses_nobody(chain: OwnChain) -> None:
     add_ancestors(chain, [lengthen_init(MAX_NODES, distinct=DEEP_DISTINCT)])
     with pytest.raises(NotChecked, match="more than 8,192 distinct nodes"):
-        verify_folder(chain.folder, chain.publish())
+        verify_accepting(chain.folder, chain.publish())
 
 
 def test_decoding_an_interface_leaves_the_garbage_collector_on() -> None:

@@ -16,7 +16,7 @@ from random import Random
 
 import pytest
 
-from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates import InvalidCertificate
 from solvent.certificates import folder as folder_module
 from solvent.certificates.evidence import quote
 from solvent.certificates.parsing import MAX_JSON_BYTES, MAX_JSON_VALUES, MAX_PACKED_VALUES, validate_packed_size
@@ -25,6 +25,7 @@ from solvent.formats.model_format import MAX_ENCODED, MAX_JSON, decode_format
 from solvent.runtime.codec import encode, replace
 from tests.solvent.certificates.chains import edit_statement, read_evidence, rewrite_digests, write_evidence
 from tests.solvent.certificates.conftest import Settled
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 Change = Callable[[Path], object]
@@ -129,24 +130,24 @@ def test_a_pipe_is_not_opened_and_a_crowded_folder_is_refused(
 ) -> None:
     folder = dev.copy(tmp_path / "model")
     os.mkfifo(folder / "train.log")
-    assert verify_folder(folder, dev.site.genesis, accept_unconfirmed=True).uncovered == ["train.log"]
+    assert verify_accepting(folder, dev.site.genesis, accept_unconfirmed=True).uncovered == ["train.log"]
     monkeypatch.setattr(folder_module, "MAX_ENTRIES", 5)
     with pytest.raises(InvalidCertificate, match="more than 5 entries"):
-        verify_folder(folder, dev.site.genesis)
+        verify_accepting(folder, dev.site.genesis)
     (folder / "train.log").replace(folder / MODEL_FILE)
     with pytest.raises(InvalidCertificate, match="not a regular file"):
-        verify_folder(folder, dev.site.genesis)
+        verify_accepting(folder, dev.site.genesis)
 
 
 def test_trust_is_checked_before_the_evidence_is_read(dev: Settled, tmp_path: Path) -> None:
     folder = dev.copy(tmp_path / "model")
     write_evidence(folder, replace(read_evidence(folder), entries=()))
     with pytest.raises(InvalidCertificate, match="from another chain"):
-        verify_folder(folder, bytes(32))
+        verify_accepting(folder, bytes(32))
     with pytest.raises(InvalidCertificate, match="does not contain the checkpoint"):
-        verify_folder(folder, checkpoint=bytes(32))
+        verify_accepting(folder, checkpoint=bytes(32))
     with pytest.raises(InvalidCertificate, match="anybody can start a chain"):
-        verify_folder(folder)
+        verify_accepting(folder)
 
 
 def test_untrusted_text_is_one_code_span_of_printable_ascii(dev: Settled, tmp_path: Path) -> None:
@@ -155,7 +156,7 @@ def test_untrusted_text_is_one_code_span_of_printable_ascii(dev: Settled, tmp_pa
     assert str(InvalidCertificate(text)).isprintable()
     folder = dev.copy(tmp_path / "model")
     (folder / text).touch()
-    (doubt,) = verify_folder(folder, dev.site.genesis, accept_unconfirmed=True).findings.unconfirmed
+    (doubt,) = verify_accepting(folder, dev.site.genesis, accept_unconfirmed=True).findings.unconfirmed
     assert quote(text) in doubt
 
 

@@ -18,7 +18,7 @@ import pytest
 
 from solvent import verify_by_replay
 from solvent.bench.market.harness import tasks as harness
-from solvent.certificates import InvalidCertificate, NotChecked, Unconfirmed, verify_folder
+from solvent.certificates import InvalidCertificate, NotChecked, Unconfirmed
 from solvent.certificates.card import BY_REPLAY
 from solvent.certificates.evidence import LocalEvidence, LocalTask
 from solvent.certificates.records import verify_evidence
@@ -37,6 +37,7 @@ from tests.solvent.certificates.chains import PLAN, certify_with_inputs, edit_st
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.local_folders import LocalRun, forge_local, read_verdict, run_local, run_verify
 from tests.solvent.certificates.verifying import list_standings
+from tests.support.verdicts import ACCEPTING, verify_accepting
 
 WEIGHTS = {"w": np.eye(32, dtype="f4")}
 REPLAYED = {"weights": "checked", "training": "publisher", "computation": "checked"}
@@ -181,12 +182,12 @@ def test_no_chain_vouches_for_a_local_folder(dev: Settled, folder: Path) -> None
         document = read_verdict(folder, option, dev.site.genesis.hex(), "--replay", "all")
         assert (document["verdict"], document["claims"]) == ("unchecked", [])
     with pytest.raises(NotChecked, match="made without a chain"):
-        verify_folder(folder, client=dev.site.client)
+        verify_accepting(folder, client=dev.site.client)
 
 
 def test_python_verifies_either_kind_of_folder_only_by_a_replay(dev: Settled, folder: Path, tmp_path: Path) -> None:
     with pytest.raises(Unconfirmed, match="only a complete replay"):
-        verify_folder(folder)
+        verify_accepting(folder)
     assert verify_by_replay(folder).ok
     assert verify_by_replay(certify_with_inputs(dev.site, dev.task, dev.task, tmp_path / "settled")).ok
     with pytest.raises(Unconfirmed, match="lacks the rows"):
@@ -214,7 +215,7 @@ def test_a_chains_certificate_fails_without_its_evidence_and_has_no_standing_as_
     assert read_verdict(folder, "--replay", "all")["verdict"] == "failed"
 
     forge_local(folder, LocalEvidence((LocalTask(task.spec, task.checkpoints, False),), evidence.programs))
-    assert read_verdict(folder, "--genesis", dev.site.genesis.hex())["verdict"] == "unchecked"
+    assert read_verdict(folder, "--genesis", dev.site.genesis.hex(), *ACCEPTING)["verdict"] == "unchecked"
     assert set(list_standings(read_verdict(folder)).values()) == {"publisher"}
     document = read_verdict(folder, "--replay", "all")
     assert list_standings(document) == REPLAYED
@@ -300,4 +301,4 @@ def test_a_folder_is_replaced_by_one_of_the_other_kind(dev: Settled, second: Loc
     assert verify_by_replay(folder).ok
     with pytest.warns(UserWarning, match="were replaced"):
         dev.site.certify(dev.task, folder)
-    assert verify_folder(folder, dev.site.genesis).ok
+    assert verify_accepting(folder, dev.site.genesis).ok

@@ -19,7 +19,7 @@ from solvent.bench.market.harness.in_process import InProcessMarket
 from solvent.bench.market.harness.market import BALANCE
 from solvent.bench.network.old_chain import produce_old_chain
 from solvent.bench.network.producer import Producer
-from solvent.certificates import InvalidCertificate, NotChecked, finality_proofs, verify_folder
+from solvent.certificates import InvalidCertificate, NotChecked, finality_proofs
 from solvent.certificates.collecting import collect_evidence
 from solvent.certificates.records import verify_evidence
 from solvent.certificates.trust import confirm_with_node
@@ -40,6 +40,7 @@ from tests.solvent.certificates.chains import PEOPLE, Site, read_evidence, write
 from tests.support.chain import account
 from tests.support.evaluations import terms_of
 from tests.support.notebook import Notebook
+from tests.support.verdicts import verify_accepting
 from tests.support.waiting import until
 
 ROWS = torch.eye(4), torch.tensor([0, 1, 0, 1])
@@ -92,7 +93,7 @@ def old(tmp_path_factory: pytest.TempPathFactory) -> Iterator[OldNetwork]:
 
 @pytest.mark.extended
 def test_a_model_and_its_score_skip_eras_and_verify_offline(old: OldNetwork) -> None:
-    verified = verify_folder(old.folder, old.site.genesis, now=old.now)
+    verified = verify_accepting(old.folder, old.site.genesis, now=old.now)
     (score,) = verified.scores
     for path in ("certificate.json", score.path):
         assert json.loads((old.folder / path).read_bytes())["predicateType"].endswith("-certificate:v3")
@@ -104,9 +105,9 @@ def test_a_model_and_its_score_skip_eras_and_verify_offline(old: OldNetwork) -> 
 def test_only_a_listed_block_is_an_offline_checkpoint(old: OldNetwork) -> None:
     blocks = read_evidence(old.folder).blocks
     for block in blocks:
-        assert verify_folder(old.folder, old.site.genesis, header_hash(block.header), now=old.now).ok
+        assert verify_accepting(old.folder, old.site.genesis, header_hash(block.header), now=old.now).ok
     with pytest.raises(NotChecked, match="does not contain the checkpoint"):
-        verify_folder(old.folder, checkpoint=old.site.ledger.hash_at(blocks[0].header.number + 6))
+        verify_accepting(old.folder, checkpoint=old.site.ledger.hash_at(blocks[0].header.number + 6))
 
 
 @pytest.mark.extended
@@ -117,7 +118,7 @@ def test_a_skip_cannot_be_moved_to_another_block(old: OldNetwork, tmp_path: Path
     forged = replace(skipped, header=replace(skipped.header, state_root=bytes(32)))
     write_evidence(folder, replace(evidence, blocks=(first, forged, head)))
     with pytest.raises(InvalidCertificate, match="not shown to descend"):
-        verify_folder(folder, old.site.genesis)
+        verify_accepting(folder, old.site.genesis)
 
 
 @pytest.mark.extended
@@ -125,7 +126,7 @@ def test_a_skip_cannot_be_moved_to_another_block(old: OldNetwork, tmp_path: Path
 def test_a_checkpoint_outlives_its_state(old: OldNetwork, number: int | None, is_old: bool) -> None:
     assert old.site.ledger.oldest_state() > 179
     checkpoint = old.site.ledger.hash_at(number) if number else None
-    verified = verify_folder(old.folder, checkpoint=checkpoint, client=old.site.client, now=old.now)
+    verified = verify_accepting(old.folder, checkpoint=checkpoint, client=old.site.client, now=old.now)
     assert len(verified.scores) == 1
     assert any(warning.startswith("The checkpoint is") for warning in verified.findings.warnings) == is_old
 

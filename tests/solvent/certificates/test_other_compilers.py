@@ -22,6 +22,7 @@ from tests.solvent.certificates.verifying import capture_here, list_standings
 from tests.support.archives import extract_tar
 from tests.support.notebook import Notebook
 from tests.support.releases import raise_compiler_version
+from tests.support.verdicts import ACCEPTING
 
 pytestmark = pytest.mark.extended
 NAMED = {
@@ -70,7 +71,16 @@ def verify_released(release: str, scratch: Path, change: tuple[str, str], *optio
     script = scratch / "train.py"
     script.write_text((DATA / release / "notebook.py").read_text().replace("limit=", "budget=").replace(*change))
     genesis = json.loads((DATA / release / "expected.json").read_text())["genesis"]["genesis-dev.json"]
-    arguments = [str(scratch / "certified"), "--genesis", genesis, "--json", "--task", str(script), *options]
+    arguments = [
+        str(scratch / "certified"),
+        "--genesis",
+        genesis,
+        *ACCEPTING,
+        "--json",
+        "--task",
+        str(script),
+        *options,
+    ]
     return json.loads(CliRunner().invoke(command, arguments, catch_exceptions=False).stdout)
 
 

@@ -12,7 +12,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 from solvent.certificates.findings import Findings
 from solvent.ml.capture.evaluation.task_files import EvaluationFile
-from solvent.ml.certificates.overlap import warn_of_overlap
+from solvent.ml.certificates.overlap import report_overlap
 
 ROWS = torch.linspace(1, 2, 64).view(16, 4), torch.arange(16) % 2
 
@@ -37,6 +37,6 @@ def test_augmented_training_rows_are_not_called_held_out(
     data = DataLoader(Transformed(*ROWS), 4, shuffle=True), DataLoader(TensorDataset(*ROWS), 4)
     file = EvaluationFile(tmp_path / "task.py", nn.Linear(4, 2), data, True, {}, data)
     findings = Findings()
-    warn_of_overlap(findings, file.describe(), file, "your test set")
+    report_overlap(findings, file.describe(), file)
     assert [warning in sentence for sentence in findings.warnings] == [True] * bool(warning)
     assert bool(findings.established) != bool(warning)

@@ -22,6 +22,7 @@ from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.scripts import SCRIPT, describe_claim, publish
 from tests.solvent.certificates.verifying import verify
 from tests.support.notebook import Notebook
+from tests.support.verdicts import ACCEPTING
 
 TRAINING = """
 import signal, torch, solvent
@@ -40,7 +41,7 @@ solvent.train(
 
 
 def run(site: Site, folder: Path, *options: object) -> Result:
-    return CliRunner().invoke(command, [str(folder), "--genesis", site.genesis.hex(), *map(str, options)])
+    return CliRunner().invoke(command, [str(folder), "--genesis", site.genesis.hex(), *ACCEPTING, *map(str, options)])
 
 
 @pytest.fixture(scope="module")

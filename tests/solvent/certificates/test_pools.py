@@ -14,7 +14,7 @@ from solvent.bench.market.growth import pruning_after
 from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.bench.market.harness.market import BOND
-from solvent.certificates import InvalidCertificate, collecting, verify_folder
+from solvent.certificates import InvalidCertificate, collecting
 from solvent.certificates.evidence import EvidenceWithPast, PastEntries
 from solvent.certificates.records import TASK_MAPS
 from solvent.certificates.statement import CERTIFICATE_FILE, POOL_PREDICATE_TYPE, PREDICATE_TYPE
@@ -27,6 +27,7 @@ from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES
 from solvent.runtime.releases.versions import draft_version
 from tests.solvent.certificates.chains import PLAN, edit_statement, read_evidence, start_development, write_evidence
 from tests.solvent.certificates.conftest import Settled
+from tests.support.verdicts import ACCEPTING, verify_accepting
 
 RICH = "//Rich"
 DECLINER = "//Decliner"
@@ -55,14 +56,14 @@ def read_statement(folder: Path) -> Any:
 
 
 def test_a_wide_pool_is_stated_without_a_warning(dev: Settled) -> None:
-    findings = verify_folder(dev.original, dev.site.genesis).findings
+    findings = verify_accepting(dev.original, dev.site.genesis).findings
     assert "1 of 1 verifier, with 100% of all verifier stake, could be drawn." in findings.established
     assert not [warning for warning in findings.warnings if "pool" in warning or NARROW in warning]
     assert read_statement(dev.original)["predicateType"] == POOL_PREDICATE_TYPE
 
 
 def test_a_narrow_pool_of_an_ancestor_is_warned_of_with_its_terms(narrow: Settled) -> None:
-    arguments = [str(narrow.original), "--genesis", "0x" + narrow.site.genesis.hex(), "--json"]
+    arguments = [str(narrow.original), "--genesis", "0x" + narrow.site.genesis.hex(), *ACCEPTING, "--json"]
     result = CliRunner().invoke(command, arguments)
     document = json.loads(result.stdout)
     base = read_statement(narrow.original)["predicate"]["tasks"][1]
@@ -86,7 +87,7 @@ def test_a_certificate_that_misstates_its_pool_fails(narrow: Settled, tmp_path: 
     folder = narrow.copy(tmp_path / "model")
     edit_statement(folder, change)
     with pytest.raises(InvalidCertificate, match=r"tasks\[1\].* differs from what the chain recorded"):
-        verify_folder(folder, narrow.site.genesis)
+        verify_accepting(folder, narrow.site.genesis)
 
 
 def test_leaving_out_the_proof_of_the_pool_still_warns(narrow: Settled, tmp_path: Path) -> None:
@@ -94,16 +95,16 @@ def test_leaving_out_the_proof_of_the_pool_still_warns(narrow: Settled, tmp_path
     site = narrow.site
     with mock.patch.object(collecting, "TASK_MAPS", [stored for stored in TASK_MAPS if stored is not proofs.POOLS]):
         folder = site.certify(narrow.task, tmp_path / "model")
-    offline = verify_folder(folder, site.genesis)
+    offline = verify_accepting(folder, site.genesis)
     assert offline.ok
     assert f"{UNKNOWN} all 2 tasks, and may have had under half" in " ".join(offline.findings.warnings)
-    assert NARROW in " ".join(verify_folder(folder, client=site.client).findings.warnings)
+    assert NARROW in " ".join(verify_accepting(folder, client=site.client).findings.warnings)
 
 
 def test_a_certificate_of_version_4_says_that_its_pool_is_unknown(tmp_path: Path) -> None:
     site = start_development(tmp_path, version=4)
     folder = site.certify(site.settle(PLAN), tmp_path / "model")
-    verified = verify_folder(folder, site.genesis)
+    verified = verify_accepting(folder, site.genesis)
     statement = read_statement(folder)
     assert verified.ok
     assert f"{UNKNOWN} the task" in " ".join(verified.findings.warnings)
@@ -124,7 +125,7 @@ def test_a_pruned_pool_is_proved_by_an_archive_node_and_unknown_elsewhere(tmp_pa
 
     folder = site.certify(name, tmp_path / "archive")
     assert read_statement(folder)["predicate"]["tasks"] == read_statement(fresh)["predicate"]["tasks"]
-    assert "pool" not in " ".join(verify_folder(folder, client=site.client, now=0).findings.warnings)
+    assert "pool" not in " ".join(verify_accepting(folder, client=site.client, now=0).findings.warnings)
 
     evidence = read_evidence(folder)
     assert isinstance(evidence, EvidenceWithPast)
@@ -138,7 +139,7 @@ def test_a_pruned_pool_is_proved_by_an_archive_node_and_unknown_elsewhere(tmp_pa
     ):
         write_evidence(folder, replace(evidence, past=(forged,)))
         with pytest.raises(InvalidCertificate, match=message):
-            verify_folder(folder, site.genesis)
+            verify_accepting(folder, site.genesis)
 
     [(_, milestone)] = proofs.MILESTONES.get(state)
 
@@ -148,8 +149,8 @@ def test_a_pruned_pool_is_proved_by_an_archive_node_and_unknown_elsewhere(tmp_pa
         return result
 
     site.client._transport.lie = prune  # type: ignore[attr-defined]
-    assert verify_folder(fresh, client=site.client, now=0).certified.last.drawn, "its proof block is on the chain"
-    reduced = verify_folder(site.certify(name, tmp_path / "pruned"), site.genesis)
+    assert verify_accepting(fresh, client=site.client, now=0).certified.last.drawn, "its proof block is on the chain"
+    reduced = verify_accepting(site.certify(name, tmp_path / "pruned"), site.genesis)
     assert f"{UNKNOWN} all 2 tasks" in " ".join(reduced.findings.warnings)
 
 
@@ -184,6 +185,6 @@ def test_a_verifier_that_declined_is_warned_of_although_the_pool_was_wide(
         folders.append(site.certify(name, tmp_path / "archive"))
         assert read_statement(folders[-1])["predicate"]["tasks"][0]["pool"]["replaced"] == 1
     for folder in folders:
-        warnings = " ".join(verify_folder(folder, site.genesis).findings.warnings)
+        warnings = " ".join(verify_accepting(folder, site.genesis).findings.warnings)
         assert f"For task 0x{name[:8].hex()}, 1 verifier that was drawn declined" in warnings
         assert NARROW not in warnings

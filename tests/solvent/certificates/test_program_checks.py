@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from solvent.bench.market.harness.tasks import START
-from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates import InvalidCertificate
 from solvent.certificates.records import Certified, list_programs, verify_evidence
 from solvent.ml.certificates.segments import TaskReplay, Work, measure_work
 from solvent.runtime.codec import replace
@@ -22,6 +22,7 @@ from tests.solvent.certificates.chains import read_evidence
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.extremes import add_ancestors, build_costly_init
 from tests.solvent.certificates.own_chain import OwnChain
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 
@@ -53,7 +54,7 @@ def plan_all(certified: Certified) -> Work:
 def test_tasks_that_take_turns_with_their_programs_add_no_checks(chain: OwnChain, checks: Counter[bytes]) -> None:
     inits = [replace(START, nodes=(*START.nodes, Node("fill", (0, size), ()))) for size in (1, 2, 3)]
     add_ancestors(chain, inits * 10)
-    certified = verify_folder(chain.folder, chain.publish()).certified
+    certified = verify_accepting(chain.folder, chain.publish()).certified
     assert list(checks.values()) == [1] * 5
     checks.clear()
     assert plan_all(certified).segments == 31 * 5
@@ -65,7 +66,7 @@ def test_a_program_beyond_the_budget_is_checked_only_before_a_replay(chain: OwnC
     costly = build_costly_init()
     invalid = replace(costly, nodes=(*costly.nodes[:-1], Node("fill", (0, 0), ())))
     add_ancestors(chain, [costly, invalid])
-    certified = verify_folder(chain.folder, chain.publish()).certified
+    certified = verify_accepting(chain.folder, chain.publish()).certified
     assert len(checks) == len(certified.programs) - 1
     with pytest.raises(InvalidCertificate, match="dimension 0 is outside"):
         plan_all(certified)
@@ -76,7 +77,7 @@ def test_a_program_beyond_the_budget_that_cannot_be_decoded_fails_the_folder(cha
     costly = build_costly_init()
     add_ancestors(chain, [costly, replace(costly, metrics=None), START])
     with pytest.raises(InvalidCertificate, match="not a program"):
-        verify_folder(chain.folder, chain.publish())
+        verify_accepting(chain.folder, chain.publish())
 
 
 def use_init(init: Program) -> Callable[[OwnChain], None]:
@@ -99,7 +100,7 @@ MISFITS = {
 def test_an_ancestor_that_does_not_fit_its_programs_is_refused_as_on_chain(cause: str, chain: OwnChain) -> None:
     MISFITS[cause](chain)
     with pytest.raises(InvalidCertificate, match=cause):
-        verify_folder(chain.folder, chain.publish())
+        verify_accepting(chain.folder, chain.publish())
     certified = verify_evidence(read_evidence(chain.folder))
     _, ancestor = certified.lineage.values()
     train, init = (check_encoded(certified.programs[root]) for root in list_programs(ancestor.spec))

@@ -11,7 +11,7 @@ from unittest import mock
 import pytest
 
 from solvent.bench.market.growth import pruning_after
-from solvent.certificates import InvalidCertificate, renewal, verify_folder
+from solvent.certificates import InvalidCertificate, renewal
 from solvent.certificates.evidence import NotChecked
 from solvent.certificates.records import Certified, verify_evidence
 from solvent.certificates.trust import confirm_with_node
@@ -31,6 +31,7 @@ from tests.solvent.certificates.chains import forge_block, read_evidence, start_
 from tests.solvent.certificates.conftest import Settled, settle
 from tests.support.chain import account
 from tests.support.first_runtimes import omit_later_calls
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 Read = Callable[[Any], Any]
@@ -136,11 +137,11 @@ def test_no_forged_record_is_confirmed(
     folder, client = settled.copy(tmp_path / "model"), settled.site.client
     forge(settled, folder, lie)
     with pytest.raises(InvalidCertificate, match=r"shows another|is not on the node's chain"):
-        verify_folder(folder, client=client, now=0)
+        verify_accepting(folder, client=client, now=0)
 
     try:
         with without_old_blocks(settled.site):
-            confirmed = verify_folder(folder, client=client, now=0).certified
+            confirmed = verify_accepting(folder, client=client, now=0).certified
     except InvalidCertificate:
         return
     assert lie == "time" or chain != "dev", "nothing is pruned there, so the node contradicts it"
@@ -196,14 +197,14 @@ def test_a_nodes_bad_proof_refutes_nothing(dev: Settled, fault: str) -> None:
         return spoil(result) if method == spoiled_method else result
 
     with mock.patch.object(client._transport, "lie", answer), pytest.raises((ClientError, NotChecked)):
-        verify_folder(dev.original, client=client, now=0)
+        verify_accepting(dev.original, client=client, now=0)
 
 
 def test_a_node_that_is_behind_checks_nothing_but_still_refutes(dev: Settled, tmp_path: Path) -> None:
     for lie, is_refuted in (("time", False), ("solver", True)):
         forge(dev, folder := dev.copy(tmp_path / lie), lie, number=10**6)
         with pytest.raises(InvalidCertificate) as refusal:
-            verify_folder(folder, client=dev.site.client, now=0)
+            verify_accepting(folder, client=dev.site.client, now=0)
         assert isinstance(refusal.value, NotChecked) != is_refuted
 
 
@@ -228,7 +229,7 @@ def test_the_validators_of_a_real_block_must_be_the_chains(network: Settled) -> 
 @pytest.mark.parametrize("form", ["0x{}", "{}", "0X{}\n", '"0x{}"\r'])
 def test_a_hash_may_be_given_as_text(dev: Settled, form: str) -> None:
     text = form.format(dev.site.genesis.hex())
-    assert verify_folder(dev.original, text).ok
-    assert verify_folder(dev.original, checkpoint=text).ok
+    assert verify_accepting(dev.original, text).ok
+    assert verify_accepting(dev.original, checkpoint=text).ok
     with pytest.raises(NotChecked, match=r"`genesis` is .* it must be a hash"):
-        verify_folder(dev.original, text[:-3])
+        verify_accepting(dev.original, text[:-3])

@@ -16,7 +16,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from solvent.bench.market.harness import tasks as harness
-from solvent.certificates import card, verify_folder, verifying
+from solvent.certificates import card, verifying
 from solvent.certificates.claims import TRAINING, Check, Standing
 from solvent.certificates.findings import Findings
 from solvent.certificates.folder import LFS_POINTER
@@ -43,6 +43,7 @@ from tests.solvent.certificates.chains import PLAN, Site
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.verifying import list_standings, verify
 from tests.support.other_systems import WITHOUT_NODE, WITHOUT_POSIX
+from tests.support.verdicts import ACCEPTING, verify_accepting
 
 WEIGHTS = {"w": np.eye(32, dtype="f4")}
 HUB_NAME = "owner/base"
@@ -108,7 +109,16 @@ def test_a_replay_needs_no_pytorch_compiler_submitter_process_or_socket(whole: S
         f"import os, socket, subprocess, sys; sys.modules.update(dict.fromkeys({blocked})); "
         "socket.socket.connect = subprocess.Popen.__init__ = os.fork = None; from solvent.cli.main import main; main()"
     )
-    arguments = ["verify", str(whole.original), "--genesis", whole.site.genesis.hex(), "--replay", "all", "--verbose"]
+    arguments = [
+        "verify",
+        str(whole.original),
+        "--genesis",
+        whole.site.genesis.hex(),
+        *ACCEPTING,
+        "--replay",
+        "all",
+        "--verbose",
+    ]
     done = subprocess.run([sys.executable, "-c", script, *arguments], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "you replayed all 5 segments" in done.stdout
@@ -119,7 +129,15 @@ def test_a_replay_needs_no_pytorch_compiler_submitter_process_or_socket(whole: S
 def test_a_replay_needs_only_numpy_and_warns_of_its_speed(tuned: Settled, tmp_path: Path) -> None:
     main = "sys.modules['solvent.ml.exact._kernels'] = None; from solvent.cli.main import main; main()"
     solvent = [sys.executable, "-c", WITHOUT_NODE + WITHOUT_POSIX + main]
-    options = ["--genesis", tuned.site.genesis.hex(), "--replay", "all", "--base", save_base(tmp_path / "base")]
+    options = [
+        "--genesis",
+        tuned.site.genesis.hex(),
+        *ACCEPTING,
+        "--replay",
+        "all",
+        "--base",
+        save_base(tmp_path / "base"),
+    ]
     done = subprocess.run([*solvent, "verify", tuned.original, *options], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "you replayed all 5 segments" in done.stdout
@@ -156,7 +174,7 @@ def test_the_suggested_replay_works_with_an_empty_cache(
     folder = tuned.copy(tmp_path / "model")
     text = (folder / "README.md").read_text() + card.BY_REPLAY.format(base=f" --base {command_base}")
     (folder / "README.md").write_text(text, newline=newline)
-    first = run(tuned._replace(original=folder), "--genesis", tuned.site.genesis.hex(), *options)
+    first = run(tuned._replace(original=folder), "--genesis", tuned.site.genesis.hex(), *ACCEPTING, *options)
     hub.assert_not_called()
 
     hub.side_effect = [str(save_base(tmp_path / "download"))]
@@ -245,13 +263,13 @@ def test_the_work_is_stated_and_all_cores_are_used(whole: Settled) -> None:
     with mock.patch("solvent.cli.verify.count_cores", return_value=3):
         assert "of memory, on 3 threads." in run(whole, "--replay", "all").stderr
         assert "on 2 threads." in run(whole, "--replay", "all", "--threads", "2").stderr
-    assert run(whole, "--genesis", whole.site.genesis.hex()).stdout.endswith(
+    assert run(whole, "--genesis", whole.site.genesis.hex(), *ACCEPTING).stdout.endswith(
         f"{whole.site.genesis.hex()} --replay all\n"
     )
 
 
 def test_callbacks_get_the_work_and_then_the_progress_without_a_thread(whole: Settled) -> None:
-    verified = verify_folder(whole.original, whole.site.genesis)
+    verified = verify_accepting(whole.original, whole.site.genesis)
     events: list[Any] = []
     with mock.patch("threading.Thread", side_effect=AssertionError):
         assert replay_folder(verified, Options(replay="all"), on_plan=events.append, on_progress=events.append) == 5
@@ -269,7 +287,9 @@ def test_each_training_step_reports_its_loss(whole: Settled) -> None:
         return metrics | {"loss": np.array(step / 2)} if runner.job.steps > 1 else metrics
 
     with mock.patch.object(StepRunner, "advance", with_loss):
-        replay_folder(verify_folder(whole.original, whole.site.genesis), Options(replay="all"), on_loss=losses.append)
+        replay_folder(
+            verify_accepting(whole.original, whole.site.genesis), Options(replay="all"), on_loss=losses.append
+        )
     assert losses == [Loss(step + 1, 8, step / 2) for step in range(8)]
 
 

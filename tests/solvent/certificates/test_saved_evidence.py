@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates import InvalidCertificate
 from solvent.certificates.collecting import collect_evidence
 from solvent.certificates.records import verify_evidence
 from solvent.certificates.saved_evidence import evidence_folder, locate_program
@@ -14,6 +14,7 @@ from solvent.ml.submitter.engine.evidence import save_evidence
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import tasks
 from tests.solvent.certificates.chains import Site, prune_settled, read_evidence, shorten_retention, start_development
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 
@@ -35,18 +36,18 @@ def task_id(site: Site) -> bytes:
 def test_after_pruning_a_certificate_lacks_only_the_pool(site: Site, task_id: bytes, tmp_path: Path) -> None:
     early = site.certify(task_id, tmp_path / "early", has_bundle=False)
     assert not read_evidence(early).archived
-    before = verify_folder(early, site.genesis).certified
+    before = verify_accepting(early, site.genesis).certified
     assert before.last.drawn is not None
     prune_settled(site)
 
     late = site.certify(task_id, tmp_path / "late", has_bundle=False)
     for client in (None, site.client):
-        after = verify_folder(late, site.genesis, client=client).certified
+        after = verify_accepting(late, site.genesis, client=client).certified
         assert after.programs == before.programs
         assert vars(after.last) == vars(before.last) | {"task": after.last.task, "drawn": None}
 
     site.certify(task_id, early, has_bundle=False)
-    assert verify_folder(early, site.genesis).certified.last.drawn == before.last.drawn
+    assert verify_accepting(early, site.genesis).certified.last.drawn == before.last.drawn
 
 
 def test_forged_evidence_is_neither_collected_nor_verified(site: Site, task_id: bytes) -> None:

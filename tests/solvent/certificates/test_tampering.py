@@ -14,7 +14,7 @@ import pytest
 from safetensors import safe_open
 from safetensors.numpy import load_file
 
-from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates import InvalidCertificate
 from solvent.certificates.evidence import Entries
 from solvent.certificates.records import verify_evidence
 from solvent.certificates.statement import CERTIFICATE_FILE, MODEL_FILE, SCALARS_FILE, build_claims
@@ -28,6 +28,7 @@ from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.state import Map
 from tests.solvent.certificates.chains import edit_statement, read_evidence, rewrite_digests, write_evidence
 from tests.solvent.certificates.conftest import Settled
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 Change = Callable[[Path, Random], object]
@@ -163,10 +164,10 @@ def test_a_changed_file_is_refused_with_or_without_matching_digests(dev: Settled
     for seed in SEEDS:
         change(folder := dev.copy(tmp_path / str(seed)), Random(seed))
         with pytest.raises(InvalidCertificate, match="was changed: its SHA-256 digest differs"):
-            verify_folder(folder, dev.site.genesis)
+            verify_accepting(folder, dev.site.genesis)
         rewrite_digests(folder)
         with pytest.raises(InvalidCertificate, match=cause):
-            verify_folder(folder, dev.site.genesis)
+            verify_accepting(folder, dev.site.genesis)
 
 
 @pytest.mark.parametrize("part", CERTIFICATE)
@@ -175,7 +176,7 @@ def test_a_changed_certificate_is_refused(network: Settled, tmp_path: Path, part
     for seed in SEEDS:
         change(folder := network.copy(tmp_path / str(seed)), Random(seed))
         with pytest.raises(InvalidCertificate, match=cause):
-            verify_folder(folder, network.site.genesis)
+            verify_accepting(folder, network.site.genesis)
 
 
 def test_a_checkpoint_that_names_no_validators_vouches_for_no_later_block(network: Settled, tmp_path: Path) -> None:
@@ -185,13 +186,13 @@ def test_a_checkpoint_that_names_no_validators_vouches_for_no_later_block(networ
     trusted = replace(evidence.blocks[0], header=network.site.ledger.header(checkpoint))
     write_evidence(folder, replace(evidence, blocks=(trusted, *evidence.blocks)))
     with pytest.raises(InvalidCertificate, match="block 1 is neither the proof block nor a validator set change"):
-        verify_folder(folder, checkpoint=checkpoint)
+        verify_accepting(folder, checkpoint=checkpoint)
 
 
 def test_the_proof_of_another_chain_is_refused(dev: Settled, network: Settled, tmp_path: Path) -> None:
     assert dev.task == network.task, "the same task with the same weights"
     with pytest.raises(InvalidCertificate, match="from another chain"):
-        verify_folder(dev.original, network.site.genesis)
+        verify_accepting(dev.original, network.site.genesis)
     folder, ours, theirs = (
         network.copy(tmp_path / "model"),
         read_evidence(network.original),
@@ -200,24 +201,24 @@ def test_the_proof_of_another_chain_is_refused(dev: Settled, network: Settled, t
     for field, cause in {"entries": PROOF, "founders": PROOF, "blocks": "finality proof is invalid"}.items():
         write_evidence(folder, replace(ours, **{field: getattr(theirs, field)}))
         with pytest.raises(InvalidCertificate, match=cause):
-            verify_folder(folder, network.site.genesis)
+            verify_accepting(folder, network.site.genesis)
     write_evidence(folder, theirs)
     edit_statement(folder, lambda found: found["predicate"].update(build_claims(verify_evidence(theirs))))
     with pytest.raises(InvalidCertificate, match="from another chain"):
-        verify_folder(folder, network.site.genesis)
+        verify_accepting(folder, network.site.genesis)
 
 
 def test_a_development_chain_needs_its_authors_seal(dev: Settled, tmp_path: Path) -> None:
     change_evidence("blocks", move_head)(folder := dev.copy(tmp_path / "model"), Random(0))
     with pytest.raises(InvalidCertificate, match=r"seal of block \d+ is not a signature"):
-        verify_folder(folder, dev.site.genesis)
+        verify_accepting(folder, dev.site.genesis)
 
 
 def test_a_subject_cannot_name_any_other_file(dev: Settled, tmp_path: Path) -> None:
     folder = dev.copy(tmp_path / "model")
     edit_statement(folder, lambda found: found["subject"].append({"name": "../x", "digest": {"sha256": ""}}))
     with pytest.raises(InvalidCertificate, match="the subjects must be"):
-        verify_folder(folder, dev.site.genesis)
+        verify_accepting(folder, dev.site.genesis)
 
 
 JUNK = (None, True, -1, 2**70, 1.5, "", "x", [], [[]], {}, {"name": []}, [None, None, None])
@@ -239,7 +240,7 @@ def mutate_json(value: Any, random: Random) -> Any:
 def test_a_fuzzed_folder_is_refused_cleanly_or_proves_the_same(network: Settled, tmp_path: Path, target: str) -> None:
     folder, random, genesis = network.copy(tmp_path / "model"), Random(target), network.site.genesis
     text, model = (folder / CERTIFICATE_FILE).read_bytes(), (folder / MODEL_FILE).read_bytes()
-    expected, encoded, refused = verify_folder(folder, genesis), encode(read_evidence(folder)), 0
+    expected, encoded, refused = verify_accepting(folder, genesis), encode(read_evidence(folder)), 0
     end = 8 + int.from_bytes(model[:8], "little")
     for _ in range(250):
         (folder / CERTIFICATE_FILE).write_bytes(text)
@@ -264,7 +265,7 @@ def test_a_fuzzed_folder_is_refused_cleanly_or_proves_the_same(network: Settled,
             (folder / MODEL_FILE).write_bytes(len(written).to_bytes(8, "little") + written + model[end:])
             rewrite_digests(folder)
         try:
-            found = verify_folder(folder, genesis)
+            found = verify_accepting(folder, genesis)
         except SolventError:
             refused += 1
         else:

@@ -11,7 +11,6 @@ from typing import NamedTuple
 import pytest
 
 from solvent import Run, Shards
-from solvent.certificates import verify_folder
 from solvent.certificates.records import SettledTask
 from solvent.ml.certificates import shards
 from solvent.ml.certificates.task_compilation import open_source
@@ -21,6 +20,7 @@ from solvent.runtime import codec
 from tests.solvent.certificates.verifying import capture_here, list_standings, verify
 from tests.support.notebook import Notebook
 from tests.support.submitting import submit_task
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 TASK = """
@@ -86,7 +86,7 @@ def swap_origins(task: SettledTask) -> SettledTask:
 def test_a_shard_with_the_right_programs_and_another_start_is_not_confirmed(
     sharded: Sharded, tmp_path: Path, origin_count: int, change: Callable[[SettledTask], SettledTask]
 ) -> None:
-    verified = verify_folder(sharded.folder, sharded.notebook.site.genesis)
+    verified = verify_accepting(sharded.folder, sharded.notebook.site.genesis)
     certified = verified.certified
     bundle = open_source(verified, sharded.file, tmp_path)
     task = next(task for task in certified.lineage.values() if len(task.origins) == origin_count)
@@ -102,7 +102,7 @@ def test_shards_of_a_recording_are_confirmed_only_in_its_order(
         data = codec.replace(task.spec.data, order_seed=updates.RECORDED_ORDER)
         return replace(task, task=codec.replace(task.task, spec=codec.replace(task.spec, data=data)))
 
-    verified = verify_folder(sharded.folder, sharded.notebook.site.genesis)
+    verified = verify_accepting(sharded.folder, sharded.notebook.site.genesis)
     shuffled = verified.certified
     ordered = replace(shuffled, lineage={name: with_recorded_order(task) for name, task in shuffled.lineage.items()})
     bundle = open_source(verified, sharded.file, tmp_path)

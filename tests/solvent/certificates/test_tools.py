@@ -10,10 +10,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from google.protobuf import json_format
 from in_toto_attestation.v1 import statement, statement_pb2
 
-from solvent.certificates import verify_folder
 from solvent.certificates.statement import CERTIFICATE_FILE, MODEL_FILE
 from solvent.certificates.verifying import hash_file
 from tests.solvent.certificates.conftest import Settled
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 
@@ -41,7 +41,7 @@ def test_model_signing_signs_and_verifies_the_folder(dev: Settled, tmp_path: Pat
     signing.Config().use_elliptic_key_signer(private_key=private).sign(folder, signature)
     verifier = verifying.Config().use_elliptic_key_verifier(public_key=public)
     verifier.verify(folder, signature)
-    assert verify_folder(folder, dev.site.genesis).weights.certified
+    assert verify_accepting(folder, dev.site.genesis).weights.certified
     (folder / MODEL_FILE).write_bytes(b"other")
     with pytest.raises(ValueError, match="mismatch"):
         verifier.verify(folder, signature)

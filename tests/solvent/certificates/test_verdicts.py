@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from solvent.certificates import InvalidCertificate, Unconfirmed, verify_folder, verifying
+from solvent.certificates import InvalidCertificate, Unconfirmed, verifying
 from solvent.certificates.findings import KEPT_FORMAT, NO_TOKENIZER, STATED_FORMAT, describe_training
 from solvent.certificates.folder import MAX_FILE_BYTES
 from solvent.certificates.records import Certified
@@ -32,6 +32,7 @@ from tests.solvent.certificates.chains import PLAN, SOLVER, VERIFIER, forge_cert
 from tests.solvent.certificates.conftest import Settled
 from tests.solvent.certificates.model_formats import FORMAT, PART, STAMPED, TOKENIZER, configure, digest_texts
 from tests.solvent.certificates.verifying import verify
+from tests.support.verdicts import ACCEPTING, verify_accepting
 
 pytestmark = pytest.mark.extended
 DOUBLED = {"attention.base_layer.out_proj.lora_B.weight": "w"}
@@ -59,7 +60,9 @@ def test_each_verdict_has_its_first_line_and_exit_code(complete: Settled, tmp_pa
     folder = complete.copy(tmp_path / "model")
 
     def run(*options: str) -> tuple[int, str]:
-        result = CliRunner().invoke(command, [str(folder), "--genesis", complete.site.genesis.hex(), *options])
+        result = CliRunner().invoke(
+            command, [str(folder), "--genesis", complete.site.genesis.hex(), *ACCEPTING, *options]
+        )
         return result.exit_code, result.stdout.partition(str(folder))[0]
 
     assert run() == (0, "Verified ")
@@ -72,13 +75,13 @@ def test_each_verdict_has_its_first_line_and_exit_code(complete: Settled, tmp_pa
 
 def test_python_callers_must_opt_in_to_the_second_verdict(complete: Settled, tmp_path: Path) -> None:
     folder = complete.copy(tmp_path / "model")
-    assert STATED_FORMAT in verify_folder(folder, complete.site.genesis).findings.assumed
+    assert STATED_FORMAT in verify_accepting(folder, complete.site.genesis).findings.assumed
     (folder / "extra.bin").touch()
     with pytest.raises(Unconfirmed, match=r"`extra\.bin`") as raised:
-        verify_folder(folder, complete.site.genesis)
+        verify_accepting(folder, complete.site.genesis)
     assert raised.value.verified.uncovered == ["extra.bin"]
-    assert not verify_folder(folder, complete.site.genesis, accept_unconfirmed=True).ok
-    allowed = verify_folder(folder, complete.site.genesis, allow=["extra.bin"])
+    assert not verify_accepting(folder, complete.site.genesis, accept_unconfirmed=True).ok
+    allowed = verify_accepting(folder, complete.site.genesis, allow=["extra.bin"])
     assert "You allowed these files" in allowed.findings.warnings[-1]
 
 
@@ -116,7 +119,7 @@ def test_the_links_of_the_hubs_cache_are_followed(complete: Settled, tmp_path: P
     for number, path in enumerate([path for path in snapshot.rglob("*") if path.is_file()]):
         path.rename(tmp_path / "blobs" / str(number))
         path.symlink_to("../" * (len(path.relative_to(tmp_path).parts) - 1) + f"blobs/{number}")
-    assert verify_folder(snapshot, complete.site.genesis).ok
+    assert verify_accepting(snapshot, complete.site.genesis).ok
 
 
 @pytest.mark.skipif(not Path("/proc/self/cwd").exists(), reason="needs Linux")
@@ -130,7 +133,7 @@ def test_a_link_that_depends_on_the_process_fails(
     Path("beside").symlink_to("/proc/self/cwd")
     (folder / "vocab.txt").symlink_to(f"{target}/vocab.txt")
     with pytest.raises(InvalidCertificate, match="differs from process to process"):
-        verify_folder(folder, complete.site.genesis)
+        verify_accepting(folder, complete.site.genesis)
 
 
 def test_a_changed_companion_fails_and_a_missing_one_is_unconfirmed(complete: Settled, tmp_path: Path) -> None:
@@ -178,7 +181,7 @@ def test_a_private_model_without_its_configuration_is_unconfirmed(dev: Settled, 
 
 
 def test_a_sentence_transformer_needs_its_modules_also_if_the_task_fixed_none(dev: Settled) -> None:
-    verified = verify_folder(dev.original, dev.site.genesis)
+    verified = verify_accepting(dev.original, dev.site.genesis)
 
     def list_needed(**changes: Any) -> list[str]:
         return list(verifying._list_needed(verified.certified, verified.weights._replace(**changes)))
@@ -190,7 +193,7 @@ def test_a_sentence_transformer_needs_its_modules_also_if_the_task_fixed_none(de
 
 
 def test_a_trained_tensor_that_the_folder_leaves_out_is_unconfirmed(dev: Settled) -> None:
-    verified = verify_folder(dev.original, dev.site.genesis)
+    verified = verify_accepting(dev.original, dev.site.genesis)
     leaf = Leaf("f32", (), b"")
 
     def list_doubts(name: str, certified: Certified = verified.certified) -> list[str]:
@@ -217,7 +220,7 @@ def test_an_earlier_adapter_may_lack_only_its_bases_buffers(left_out: list[str],
 
 
 def test_a_model_with_a_local_part_is_unconfirmed_also_without_its_local_tensors(dev: Settled) -> None:
-    verified = verify_folder(dev.original, dev.site.genesis)
+    verified = verify_accepting(dev.original, dev.site.genesis)
     last = verified.certified.last
     data = codec.replace(last.spec.data, fields=(codec.replace(last.spec.data.fields[0], name=FEATURES_FIELD),))
     task = codec.replace(last.task, spec=codec.replace(last.spec, data=data))
@@ -255,7 +258,7 @@ def test_an_adapters_configuration_beside_full_weights_is_unconfirmed(dev: Settl
 
 
 def test_files_that_another_programs_task_fixed_are_an_assumption(complete: Settled) -> None:
-    verified = verify_folder(complete.original, complete.site.genesis)
+    verified = verify_accepting(complete.original, complete.site.genesis)
     base = verified.certified.last
 
     def list_assumed(program: bytes) -> list[str]:
@@ -269,7 +272,7 @@ def test_files_that_another_programs_task_fixed_are_an_assumption(complete: Sett
 
 
 def test_the_submitter_is_named_and_a_continuation_by_a_third_party_is_warned_of(complete: Settled) -> None:
-    verified = verify_folder(complete.original, complete.site.genesis)
+    verified = verify_accepting(complete.original, complete.site.genesis)
     base = verified.certified.last
     assert f"Account {to_ss58(base.task.submitter)} submitted that task." in verified.findings.established
 
@@ -309,7 +312,7 @@ def test_doubtful_settings_stay_unconfirmed_whichever_files_are_there(dev: Settl
     assert "fixed no `code.py`" in code
     write_texts(folder, {"NOTICE": "", "code.py": ""})
     assert len(verify(dev.site, folder)["unconfirmed"]) == 4
-    assert verify_folder(folder, dev.site.genesis, allow=[*files, *companions, "code.py"]).ok
+    assert verify_accepting(folder, dev.site.genesis, allow=[*files, *companions, "code.py"]).ok
 
 
 def test_a_submitter_cannot_hide_from_the_task_file_what_the_model_needs(complete: Settled, tmp_path: Path) -> None:
@@ -417,4 +420,4 @@ def test_a_limit_is_checked_before_the_tensors_are_hashed(
     os.truncate(folder / name, MAX_FILE_BYTES + 1)
     monkeypatch.setattr(verifying, "verify_weights", lambda *_: pytest.fail("the tensors were hashed"))
     with pytest.raises(InvalidCertificate, match=r"is larger than|a path of more than"):
-        verify_folder(folder, complete.site.genesis)
+        verify_accepting(folder, complete.site.genesis)

@@ -11,10 +11,11 @@ from click.testing import CliRunner
 from solvent.cli.verify import command
 from solvent.ml.capture.compile_file import capture_file
 from tests.solvent.certificates.chains import Site
+from tests.support.verdicts import ACCEPTING
 
 
 def verify(site: Site, folder: Path, *options: object) -> dict[str, Any]:
-    arguments = [str(folder), "--json", "--genesis", site.genesis.hex(), *map(str, options)]
+    arguments = [str(folder), "--json", "--genesis", site.genesis.hex(), *ACCEPTING, *map(str, options)]
     result = CliRunner().invoke(command, arguments, catch_exceptions=False)
     document = json.loads(result.stdout)
     assert result.exit_code == {"verified": 0, "unconfirmed": 3, "failed": 1, "unchecked": 4}[document["verdict"]]

@@ -17,7 +17,7 @@ import torch
 from torch import nn
 
 import solvent
-from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates import InvalidCertificate
 from solvent.certificates.scores import name_statement, prove_score
 from solvent.ml.capture.evaluation.config import CannotEvaluate
 from solvent.ml.submitter.errors import InvalidRequest
@@ -27,6 +27,7 @@ from tests.solvent.certificates.verifying import verify
 from tests.support.evaluations import terms_of
 from tests.support.notebook import Notebook
 from tests.support.releases import raise_compiler_version
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 TASK_FILE = """
@@ -130,7 +131,7 @@ def test_a_statement_verifies_by_the_formulas_of_its_version(notebook: Notebook,
         lambda *parts: replace(prove_score(*parts), version=1),
     ):
         solvent.evaluate(model, data, certify=tmp_path / "old", **terms_of(notebook))
-    new, old = (verify_folder(tmp_path / name, notebook.site.genesis) for name in ("new", "old"))
+    new, old = (verify_accepting(tmp_path / name, notebook.site.genesis) for name in ("new", "old"))
     assert new.scores[0].metrics == evaluation.metrics
     assert old.scores[0].metrics["rmse"] == pytest.approx(evaluation.metrics["mse"] ** 0.5)
     assert ["scikit-learn" in " ".join(one.findings.warnings) for one in (new, old)] == [False, True]
@@ -140,7 +141,7 @@ def test_a_statement_verifies_by_the_formulas_of_its_version(notebook: Notebook,
         json.dumps(json.loads(path.read_text())).replace("evaluation-certificate:v2", "evaluation-certificate:v1")
     )
     with pytest.raises(InvalidCertificate, match="rmse differs"):
-        verify_folder(tmp_path / "new", notebook.site.genesis)
+        verify_accepting(tmp_path / "new", notebook.site.genesis)
 
 
 def test_a_table_is_arranged_like_the_one_that_trained_the_model(notebook: Notebook) -> None:

@@ -32,6 +32,7 @@ from tests.solvent.certificates.local_folders import read_verdict
 from tests.solvent.certificates.verifying import list_standings
 from tests.support.evaluations import copying_labels, terms_of
 from tests.support.notebook import Notebook
+from tests.support.verdicts import ACCEPTING
 
 pytestmark = pytest.mark.extended
 SCRIPT = """
@@ -169,7 +170,7 @@ def test_a_chain_does_not_vouch_for_a_local_score_in_its_folder(
 ) -> None:
     folder = settled.copy_folder(tmp_path)
     path = name_local(evaluate(settled.model, certify=folder, include_data=True))
-    genesis = ("--genesis", notebook.site.genesis.hex())
+    genesis = ("--genesis", notebook.site.genesis.hex(), *ACCEPTING)
     for options in (genesis, (*genesis, "--allow", path)):
         verdict = read_verdict(folder, *options)
         assert [claim["subject"] for claim in verdict["claims"] if claim["unconfirmed"]] == [path]
@@ -191,7 +192,7 @@ def test_a_chains_score_in_a_local_folder_must_be_replayed_too(
 
     evaluate(local.model, rows, include_data=True, **options)
     assert_replayed_without_witness(folder, scores=2)
-    assert read_verdict(folder, "--genesis", notebook.site.genesis.hex(), *REPLAY)["verdict"] == "unchecked"
+    assert read_verdict(folder, "--genesis", notebook.site.genesis.hex(), *ACCEPTING, *REPLAY)["verdict"] == "unchecked"
 
 
 def test_false_results_with_fitting_checkpoints_fail_their_replay(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from safetensors.torch import load_file
 from torch import nn
 
 import solvent
-from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates import InvalidCertificate
 from solvent.certificates.statement import CARD_FILE
 from solvent.cli.root import solvent as command_line
 from solvent.machine.directories import data_path
@@ -31,6 +31,7 @@ from solvent.ml.training.tensors import ArtifactError
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
 from tests.support.submitting import fetch_model
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 INPUTS = torch.sin(torch.arange(32.0)).view(8, 4)
@@ -65,7 +66,7 @@ def fetch(task_id: bytes, folder: Path, *options: str) -> Result:
 
 
 def assert_certifies(notebook: Notebook, folder: Path, model: nn.Module) -> None:
-    verify_folder(folder, notebook.site.genesis)
+    verify_accepting(folder, notebook.site.genesis)
     torch.testing.assert_close(load_file(folder / "model.safetensors"), dict(model.state_dict()), rtol=0, atol=0)
 
 
@@ -173,7 +174,7 @@ def test_another_tasks_folder_is_replaced_with_a_backup_and_no_failure_loses_a_f
         assert {b"edited", b"mine", b"{}"} <= set(kept)
         if read_files(attempt) != before:
             with pytest.raises(InvalidCertificate):
-                verify_folder(attempt, notebook.site.genesis)
+                verify_accepting(attempt, notebook.site.genesis)
         assert fetch(second, attempt, "--force").exit_code == 0
         assert_certifies(notebook, attempt, model)
         assert (attempt / "README.md").read_text() != "edited"

@@ -16,7 +16,7 @@ from click.testing import CliRunner
 from torch import nn
 
 import solvent
-from solvent.certificates import InvalidCertificate, verify_folder
+from solvent.certificates import InvalidCertificate
 from solvent.certificates.evidence import NotChecked
 from solvent.certificates.folder import LFS_POINTER
 from solvent.cli.root import solvent as command_line
@@ -33,6 +33,7 @@ from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.chain import account
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 ROWS = (torch.sin(torch.arange(1024.0)).view(8, 128), torch.arange(8) % 2)
@@ -89,7 +90,7 @@ def test_rows_and_own_weights_are_published_only_while_the_user_consents(
     assert "Included 4.3 kB of rows and 65.6 kB of first weights" in capsys.readouterr().out
     assert read_samples(FOLDER, spec)
     assert list_start(spec) == ["model.weight"]  # the folder's weights have the frozen bias
-    verify_folder(FOLDER, notebook.site.genesis)
+    verify_accepting(FOLDER, notebook.site.genesis)
 
     (FOLDER / "reproduce/train.py").touch()
     assert "Removed rows or first weights" in rewrite(task_id)
@@ -131,7 +132,7 @@ def test_a_folder_is_written_with_a_warning_if_inputs_are_gone(notebook: Noteboo
     [backup] = data_path("replaced").iterdir()
     assert read_samples(backup, spec)
     assert "not on this machine: the rows" in rewrite(task_id, "--include-data")
-    verify_folder(FOLDER, notebook.site.genesis)
+    verify_accepting(FOLDER, notebook.site.genesis)
 
 
 def test_a_score_and_a_training_each_need_their_own_consent(

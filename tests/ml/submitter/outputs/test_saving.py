@@ -12,11 +12,11 @@ from safetensors.torch import load_file, load_model
 from torch import Tensor, nn
 
 import solvent
-from solvent.certificates import verify_folder
 from solvent.ml.submitter.tasks.results import fetch_result
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from tests.support.notebook import Notebook
 from tests.support.submitting import fetch_model
+from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
 TOKENS = torch.arange(8)
@@ -69,7 +69,7 @@ def test_every_machine_gets_the_same_file_of_a_new_a_continued_and_a_fine_tuned_
                 load_model(again := Tied(), path)
                 assert torch.equal(again.head.weight, wanted)
                 assert list(load_file(path)) == ["embedding.weight"]
-            assert list(verify_folder(folder, notebook.site.genesis).weights.omitted) == ["model.table"]
+            assert list(verify_accepting(folder, notebook.site.genesis).weights.omitted) == ["model.table"]
         assert out.read_bytes() == (tmp_path / "elsewhere.safetensors").read_bytes()
 
 
