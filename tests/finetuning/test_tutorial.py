@@ -35,9 +35,9 @@ def test_the_tutorial_installs_solvent_with_its_extra(tmp_path: Path, monkeypatc
 @pytest.mark.timeout(1200)
 @pytest.mark.usefixtures("library_warnings")
 def test_the_tutorial_fine_tunes_and_verifies_a_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    _, chain, train, verify, replay, confirm, tamper = blocks(PAGE, "sh")
+    _, chain, train, replay, confirm, tamper = blocks(PAGE, "sh")
     script, use = blocks(PAGE, "python")
-    trained, predicted, verified, replayed, confirmed, failed = blocks(PAGE, "text")
+    trained, predicted, replayed, confirmed, failed = blocks(PAGE, "text")
     with open_terminals(tmp_path, monkeypatch) as terminals:
         terminals.run(chain)
         save_base_model(script)
@@ -45,7 +45,6 @@ def test_the_tutorial_fine_tunes_and_verifies_a_model(tmp_path: Path, monkeypatc
         Path("use.py").write_text(use, "utf-8")
         assert_shown(trained, terminals.run(train))
         assert_shown(predicted.replace("positive", "…"), terminals.run("python use.py"))  # this model knows no English
-        assert_shown(verified, terminals.run(verify))
         assert_shown(replayed, terminals.run(replay))
         assert_shown(confirmed, terminals.run(f"env ATEN_CPU_CAPABILITY=default {confirm}"))
         assert_shown(failed, terminals.run(f"{tamper.rstrip()} 2>&1; test $? = 1"))
