@@ -1,4 +1,4 @@
-"""Reserved TCP ports, for addresses that must be known while no server listens on them.
+"""Free and reserved TCP ports, for addresses that must be known while no server listens on them.
 
 Prefer to give a server port 0 and to ask it for its address, as `solvent.cli.processes.Child.wait_for_url` does.
 """
@@ -34,6 +34,15 @@ def reserve_port(count: int = 1) -> int:
                 atexit.register(sockets.pop_all().close)  # this reference also keeps the sockets open
             return first
     raise OSError(errno.EADDRINUSE, f"found no {count} consecutive unused ports in {_ATTEMPTS} attempts")
+
+
+def is_free(port: int) -> bool:
+    """Return whether a server could listen on a port of 127.0.0.1."""
+    try:
+        socket.create_server(("127.0.0.1", port)).close()
+    except OSError:
+        return False
+    return True
 
 
 def _bind_all(sockets: ExitStack, ports: range) -> bool:

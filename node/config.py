@@ -35,6 +35,7 @@ DEVELOPMENT_ACCOUNTS = (
 """Accounts with a balance on the development chain, by their ``//Name``. Alice makes the blocks."""
 
 DEVELOPMENT_BALANCE = 1_000_000 * TOKEN
+RPC_PORT = 9944
 DEVELOPMENT_WINDOW = 16 * DEFAULT_WINDOW
 """Blocks whose state can still be read: a busy development chain makes many blocks a second."""
 BLOB_CAPACITY = 20 * 1024**3
@@ -103,7 +104,7 @@ class NodeConfig:
     genesis: dict[str, Any] = field(default_factory=development_genesis)
     author: Signer = field(default_factory=lambda: development_signer("Alice"))
     rpc_host: str = "127.0.0.1"
-    rpc_port: int = 9944
+    rpc_port: int = RPC_PORT
     seal_seconds: float = 1.0
     coalesce_seconds: float = 0.002
     blob_capacity: int = BLOB_CAPACITY

@@ -9,8 +9,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from solvent.cli.output import Printer
+from solvent.cli.ports import is_free
 from solvent.cli.processes import ANY_RPC_PORT, INTERRUPTED, NODE, Child, ChildProcesses
 from solvent.client import Client
+from solvent.node.config import RPC_PORT
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import treasury, workers
@@ -48,6 +50,8 @@ class DemoEnvironment:
     output: Path
     printer: Printer
     family: ChildProcesses
+    prefers_default_port: bool = False
+    """Whether the node takes the RPC port that other commands expect, if that is free."""
     url: str = ""
     """The RPC URL of the node, once it has started."""
     timings: dict[str, float] = field(default_factory=dict)
@@ -60,7 +64,9 @@ class DemoEnvironment:
     def start_node(self, *options: str) -> Client:
         """Start the chain and wait until it answers."""
         base = str(self.folder / "chain")
-        node = self.family.start(NODE, "dev", "--base-path", base, *ANY_RPC_PORT, *options)
+        is_default = self.prefers_default_port and is_free(RPC_PORT)
+        ports = ("--no-prometheus",) if is_default else ANY_RPC_PORT
+        node = self.family.start(NODE, "dev", "--base-path", base, *ports, *options)
         self.wait("the node starts", lambda: node.read_url() is not None, node)
         self.url = node.wait_for_url()
         client = Client(self.url, patience=1.0)

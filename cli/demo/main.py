@@ -156,7 +156,7 @@ def run_scenario(
     from solvent.cli.demo.environment import DemoEnvironment
 
     with ChildProcesses(folder / "logs") as family:
-        demo = DemoEnvironment(folder, output, printer, family)
+        demo = DemoEnvironment(folder, output, printer, family, prefers_default_port=stay)
         if story == VOTED:
             document, place = run_governance_scenario(demo)
         else:

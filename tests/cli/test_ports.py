@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.cli.ports import reserve_port
+from solvent.cli.ports import is_free, reserve_port
 from solvent.cli.processes import Child, StartFailed
 from solvent.rpc.transport.server import bind_socket
 
@@ -55,3 +55,10 @@ def test_a_silent_child_times_out(tmp_path: Path) -> None:
             child.wait_for_url(0)
     finally:
         child.stop()
+
+
+def test_a_port_is_free_until_a_server_listens() -> None:
+    port = reserve_port()
+    assert is_free(port)
+    with socket.create_server(("127.0.0.1", port)):
+        assert not is_free(port)
