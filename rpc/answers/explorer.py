@@ -98,8 +98,11 @@ class MatchJson(TypedDict):
 
 
 class WorkerJson(TypedDict):
-    """An account in one worker role. It is eligible for tasks that need at most runtime version ``rules``. ``earned``
-    needs the index.
+    """An account in one worker role. It is eligible for tasks that need at most runtime version ``rules``.
+
+    ``earned`` is the account's total, and ``earnedInRole`` this role's part. Rewards of a challenger count for the
+    verifier, and those of a defender for the solver. Both need the index; the part is also null if the index has
+    earnings without their role.
 
     Its ``presence`` is ``silent`` once its lease renewal is overdue, and ``lapsed`` once the chain has paused its ask
     because of that. ``lastSeen`` is its last renewal. It is null if no renewal is recorded, which is always so before
@@ -123,6 +126,7 @@ class WorkerJson(TypedDict):
     presence: WorkerPresence
     lastSeen: MomentJson | None
     earned: AmountJson | None
+    earnedInRole: AmountJson | None
     indexedFrom: HeightJson | None
 
 
@@ -288,6 +292,7 @@ class ActionJson(TypedDict):
     several calls with ``utility.batch_all``, ``task`` is the first of their tasks."""
 
     hash: HashJson
+    signer: AccountJson | None
     pallet: str
     call: str
     ok: bool

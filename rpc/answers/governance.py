@@ -92,6 +92,7 @@ class ReferendumJson(TypedDict):
     - ``threshold`` is ``majority`` for a simple majority. With ``approve``, a lower turnout needs a larger majority to
       pass. With ``object``, a lower turnout needs a larger majority to reject.
     - ``ayes`` and ``nays`` are votes in units, weighted by conviction: a voter's choice of how long to lock its tokens.
+    - ``lockBlocks`` is, by conviction, for how many clock blocks after ``end`` a winning vote stays locked.
     - ``turnout`` is the tokens behind those votes. ``electorate`` is all tokens that exist, or that existed when voting
       closed.
     - ``share`` is the ayes' share of the votes, and ``needed`` the share that passes at this turnout. Both are in parts
@@ -107,6 +108,7 @@ class ReferendumJson(TypedDict):
     begun: AmountJson
     end: AmountJson
     effective: AmountJson
+    lockBlocks: list[AmountJson]
     ayes: AmountJson
     nays: AmountJson
     turnout: AmountJson

@@ -30,7 +30,7 @@ class BlobQuotaJson(TypedDict):
 
 class HolderJson(TypedDict):
     """A storage provider. The ``locked`` part of its bond backs its ``seats`` in committees. A holder that is
-    ``leaving`` is no longer drawn. ``earned`` needs the index.
+    ``leaving`` is no longer drawn. ``earned`` and ``earnedInRole`` are as for a worker.
 
     Earnings before block ``indexedFrom`` are unknown."""
 
@@ -43,6 +43,7 @@ class HolderJson(TypedDict):
     faults: int
     slashed: AmountJson
     earned: AmountJson | None
+    earnedInRole: AmountJson | None
     indexedFrom: HeightJson | None
 
 

@@ -75,6 +75,7 @@ class PageContext {
     this.state = {};
     this.cleanups = [];
     this.data = undefined;
+    this.isShown = false;
     this.isEnded = false;
     this.lastLoad = 0;
   }
@@ -152,11 +153,13 @@ class PageContext {
   /** Render the loaded data. Pages also call this when their own state changes. */
   draw() {
     if (this.isEnded || this.data === undefined) return;
-    const isFirst = main.dataset.shown !== this.page.name + (this.parameter ?? "");
+    const isFirst = !this.isShown;
     const content =
       this.data === null ? this.page.notFound(this.parameter) : this.page.view(this.data, this, this.parameter);
+    // An update keeps what the reader has typed or opened, which must not pass to another page.
+    if (isFirst) main.replaceChildren();
     show([content].flat(), isFirst);
-    main.dataset.shown = this.page.name + (this.parameter ?? "");
+    this.isShown = true;
     main.removeAttribute("aria-busy");
     document.title = `${this.data === null ? "Not found" : this.page.title(this.data, this.parameter)} · Solvent`;
     updateRelativeTimes();
@@ -193,7 +196,7 @@ class PageContext {
         true,
       );
     if (!(error instanceof RpcError)) console.error(error);
-    delete main.dataset.shown;
+    this.isShown = false;
     main.removeAttribute("aria-busy");
   }
 }
@@ -205,7 +208,7 @@ function show(nodes, isNew) {
 
 function showUnreachable() {
   show(rpc.isRefused ? originRefused() : nodeDown(rpc), true);
-  delete main.dataset.shown;
+  context.isShown = false;
 }
 
 const skeleton = () => [
@@ -278,13 +281,9 @@ function navigate() {
   context = new PageContext(page, parameter);
   markSection(section);
   const current = context;
-  const pageKey = page.name + (parameter ?? "");
-  if (main.dataset.shown !== pageKey) main.setAttribute("aria-busy", "true");
+  main.setAttribute("aria-busy", "true");
   setTimeout(() => {
-    if (current === context && current.data === undefined && current.isLoading && main.dataset.shown !== pageKey) {
-      delete main.dataset.shown;
-      show(skeleton(), true);
-    }
+    if (current === context && current.data === undefined && current.isLoading) show(skeleton(), true);
   }, SKELETON_AFTER_MS);
   page.watch?.(context, parameter);
   context.load();

@@ -30,6 +30,12 @@ DUTIES = "duties"
 """The role of whoever pays a transaction fee apart from its call: in advance, on a job's tab or out of a bond."""
 BETS = "bets"
 """The role of whoever pays for a bet on a witness, whatever its outcome."""
+EARNED_AS = {
+    DEFENDER: workers.SOLVER,
+    PaymentRole.CHALLENGER: workers.VERIFIER,
+    PaymentRole.AUDIT_REPAID: workers.VERIFIER,
+}
+"""The worker's role that an earning counts for, where that is not the earning's own."""
 FEE_ROLES = (STORAGE, DUTIES, BETS)
 DEMAND = disputes.demand_reason(b"")
 POT = blobs.pot_reason(b"")

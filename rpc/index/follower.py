@@ -306,6 +306,12 @@ class Indexes:
         data = self._database.get(b"W" + account)
         return Sums(0, 0) if data is None else decode(data, Sums)
 
+    def earned_in_role(self, account: bytes, role: str) -> int | None:
+        """Return what an account earned in one role; None if some of its earnings were indexed without their role."""
+        prefix = b"R" + account
+        earned = {key.removeprefix(prefix): decode(data, Sums).earned for key, data in self._database.range(prefix)}
+        return earned.get(role.encode(), 0) if sum(earned.values()) == self.sums(account).earned else None
+
     def takings(self, account: bytes, now: int, days: int) -> Takings:
         """Return an account's earnings, slashes and fees on the day of ``now`` (milliseconds) and the ``days`` before
         it."""

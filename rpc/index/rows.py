@@ -10,9 +10,10 @@ that were seen; ``t`` task, ``T`` what is known of it, ``g`` its heartbeats, ``P
 by status, ``S`` by submitter, ``v`` those that continue one, ``m`` what any was called; ``d`` dispute, ``D`` disputes
 of a task, ``C`` open ones of a challenger; ``n`` demands for states, ``N`` the last one of each segment; ``o``
 placements of blobs, ``H`` what is known of one, ``h`` its events, ``r`` receipts of a holder; ``w`` what a worker
-earned and lost, ``W`` the sums, ``y`` by day, with fees, from the day ``Y`` on; ``f`` what is held of an account by
-reason; ``I`` what the treasury received and paid, ``i`` after the blocks that changed it; ``c`` counters;
-``E`` the fees that a task's submitter paid; ``z`` the progress of `solvent.rpc.index.seeding`.
+earned and lost, ``W`` the sums, ``R`` by role, ``y`` by day, with fees, from the day ``Y`` on;
+``f`` what is held of an account by reason; ``I`` what the treasury received and paid, ``i`` after the blocks that
+changed it; ``c`` counters; ``E`` the fees that a task's submitter paid; ``z`` the progress of
+`solvent.rpc.index.seeding`.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from typing import Any, NamedTuple
 from solvent.chain.storage.store import Outcome
 from solvent.rpc.causes import find_cause, unwrap
 from solvent.rpc.index.daily_earnings import FIRST, NOTHING, Takings, takings_key
-from solvent.rpc.index.earnings import DUTIES, FEE_ROLES, LOOKBACK, Earning, find_earnings
+from solvent.rpc.index.earnings import DUTIES, EARNED_AS, FEE_ROLES, LOOKBACK, Earning, find_earnings
 from solvent.rpc.index.income import EMPTY, Purse, count, count_as_fee
 from solvent.rpc.index.task_fees import Fee, fees_key, find_fees
 from solvent.runtime import registry
@@ -417,9 +418,11 @@ class _Builder(RowWriter):
             return
         self._count("paid", earned)
         self._count("slashed", slashed)
-        data = self._read(b"W" + earning.account)
-        sums = Sums(0, 0) if data is None else decode(data, Sums)
-        self._rows[b"W" + earning.account] = encode(Sums(sums.earned + earned, sums.slashed + slashed))
+        role = EARNED_AS.get(earning.role, earning.role)
+        for key in (b"W" + earning.account, b"R" + earning.account + role.encode()):
+            data = self._read(key)
+            sums = Sums(0, 0) if data is None else decode(data, Sums)
+            self._rows[key] = encode(Sums(sums.earned + earned, sums.slashed + slashed))
         self._add_takings(earning.account, Takings(earned, slashed, 0))
 
     def _add_takings(self, account: bytes, more: Takings) -> None:

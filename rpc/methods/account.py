@@ -134,6 +134,7 @@ def _action(node: NodeView, executed: blocks.ExecutedBlock, index: int) -> Actio
     task = find_task_of_call(node, require_index(node), executed, index)
     return {
         "hash": shown["hash"],
+        "signer": shown["signer"],
         "pallet": shown["pallet"],
         "call": shown["call"],
         "ok": shown["ok"],

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from heapq import merge
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, Literal, TypeVar
 
 from solvent.rpc.answers.basic_types import PageJson
@@ -56,8 +56,10 @@ T = TypeVar("T")
 
 TABLE = MethodTable()
 MAX_MATCHES = 20
+MAX_NAMES_SCANNED = 20_000
+"""Names whose middle is searched. A name's beginning is found among any number."""
 MAX_NAMES_READ = 10
-"""Tasks that are looked at for a name's beginning, so that those of hashes have room beside them."""
+"""Tasks that are looked at for a part of a name, so that those of hashes have room beside them."""
 SHORTEST_PREFIX = 4
 Kind = Literal["block", "extrinsic", "account", "task", "dispute", "placement"]
 SEARCHED: tuple[tuple[bytes, Kind], ...] = (
@@ -136,7 +138,7 @@ def _count(indexes: Indexes | None) -> CountedJson:
 @TABLE.method("explorer_search", query=TEXT)
 def search(node: NodeView, query: str) -> list[MatchJson]:
     """Search for blocks, extrinsics, accounts, tasks, disputes and placements, best match first. The query is a number,
-    or an address, hash or task name, or a prefix of one. Addresses and hashes may be abbreviated, as in
+    an address or hash or a prefix of one, or a part of a task's name. Addresses and hashes may be abbreviated, as in
     ``5DWgEQ…iHSDK1``. If nothing matches and the index does not cover the whole chain, the call fails instead of
     returning an empty list."""
     indexes = require_index(node)
@@ -196,11 +198,14 @@ def _search_addresses(indexes: Indexes, beginning: str, end: str) -> Iterator[Ma
 
 
 def _search_names(node: NodeView, indexes: Indexes, text: str) -> Iterator[MatchJson]:
-    """Find tasks by a prefix of their name. The index also has their former names."""
+    """Find tasks by a part of their name, those that begin so first. The index also has their former names."""
     if not text or not text.isascii():
         return
-    state = node.ledger.state()
-    for key, _ in islice(indexes.rows(name_prefix(text), newest_first=False), MAX_NAMES_READ):
+    state, prefix = node.ledger.state(), name_prefix(text)
+    beginning = (key for key, _ in indexes.rows(prefix, newest_first=False))
+    scanned = (key for key, _ in islice(indexes.rows(name_prefix(""), newest_first=False), MAX_NAMES_SCANNED))
+    within = (key for key in scanned if prefix[1:] in key[1:-33] and not key.startswith(prefix))
+    for key in islice(chain(beginning, within), MAX_NAMES_READ):
         task, called = key[-32:], key[1:-33]
         name = tasks.NAMES.get(state, task)
         if name is not None and name.lower().encode() == called:

@@ -14,6 +14,7 @@ from solvent.rpc.views import blocks
 from solvent.rpc.views.blocks import ExecutedBlock
 from solvent.rpc.views.pages import indexed_from
 from solvent.rpc.views.render import hex_of
+from solvent.rpc.views.workers import render_role_earnings
 from solvent.runtime import registry
 from solvent.runtime.codec import decode
 from solvent.runtime.crypto import to_ss58
@@ -38,6 +39,7 @@ def render_holder(node: NodeView, holder: Holder) -> HolderJson:
         "faults": holder.faults,
         "slashed": str(holder.slashed),
         "earned": None if node.indexes is None else str(node.indexes.sums(holder.account).earned),
+        "earnedInRole": render_role_earnings(node, holder.account, "holder"),
         "indexedFrom": None if node.indexes is None else indexed_from(node.indexes),
     }
 

@@ -59,6 +59,7 @@ def render_referendum(state: State, number: int, referendum: Referendum) -> Refe
         "begun": str(referendum.begun),
         "end": str(referendum.end),
         "effective": str(referendum.end + referendum.delay),
+        "lockBlocks": [str(periods * referendum.period) for periods in democracy.PERIODS],
         "ayes": str(ayes // 10),
         "nays": str(nays // 10),
         "turnout": str(turnout),

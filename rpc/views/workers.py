@@ -38,8 +38,14 @@ def render_worker(node: NodeView, state: State, worker: Worker) -> WorkerJson:
         "presence": find_presence(state, worker),
         "lastSeen": render_sighting(node.ledger, state, last_renewal) if last_renewal else None,
         "earned": earned,
+        "earnedInRole": render_role_earnings(node, worker.account, worker.role),
         "indexedFrom": None if node.indexes is None else indexed_from(node.indexes),
     }
+
+
+def render_role_earnings(node: NodeView, account: bytes, role: str) -> str | None:
+    earned = None if node.indexes is None else node.indexes.earned_in_role(account, role)
+    return None if earned is None else str(earned)
 
 
 def workers_of(node: NodeView, account: bytes) -> list[WorkerJson]:

@@ -101,12 +101,22 @@ def test_the_filter_finds_entries_beyond_the_first_pages(owner: View, window: Br
     wait_for_blocks(window, list(range(newest, newest - 40, -1)))
     window.one(".history-filter [name=text]").send_keys("//bob")
     wait_for_blocks(window, [2])
+    for shown, block in (("received", 1), ("1.000000001", 2), ("999,997.48 from", 1)):
+        enter(window, "text", shown)
+        wait_for_blocks(window, [block])
     enter(window, "text", "")
     enter(window, "to", "1970-01-01")
     wait_for_blocks(window, [3, 2, 1])
     enter(window, "from", "1970-01-02")
     window.wait_for("No entry matches this filter")
     assert window.errors(NO_SOCKET) == []
+
+
+def test_another_accounts_history_starts_with_an_empty_filter(owner: View, window: Browser) -> None:
+    window.one(".history-filter [name=text]").send_keys("remark")
+    window.script("location.hash = arguments[0]", f"#/account/{to_ss58(account('//Bob'))}")
+    wait_for_blocks(window, [2])
+    assert window.one(".history-filter [name=text]").get_property("value") == ""
 
 
 def test_the_csv_file_has_the_whole_history_with_exact_amounts(owner: View, window: Browser, tmp_path: Path) -> None:

@@ -166,6 +166,7 @@ def test_a_dispute_narrows_down_to_the_operation_that_decided(chain: Chain, wind
     differing = bin(int(evidence["claimed"], 16) ^ int(evidence["computed"], 16)).count("1")
     assert len(window.all(".answer.false .bits .differs")) == differing
     assert len(window.all("section table tbody tr")) >= len(dispute["moves"])
+    window.wait_for(f"→ operation {evidence['operation']}")
     assert window.errors() == []
 
 
@@ -175,14 +176,22 @@ def test_the_moves_of_a_dispute_can_be_replayed_with_the_keyboard(chain: Chain, 
     slider.send_keys(Keys.HOME)
     window.wait_for("Before the first move", "No moves yet")
     slider.send_keys(Keys.ARROW_RIGHT * 3)
-    window.wait_for("Move 3 of", "plays select")
+    window.wait_for("After move 2:", "plays select")
     assert [head.text for head in window.all(".bisection-row.head h3")] == ["Segment"]
     slider.send_keys(Keys.END)
-    window.wait_for(f"Move {len(dispute['moves'])} of", "Disputed operation")
+    window.wait_for(f"After move {dispute['moves'][-1]['number']}:", "Disputed operation")
     window.one("#play").click()
-    window.wait_for("Move 2 of")
+    window.wait_for("After move 1:")
     window.one("#play").click()
     window.wait(lambda: window.one("#play").text == "Play")
+
+
+def test_an_inherent_of_a_block_has_a_page(chain: Chain, window: Browser) -> None:
+    window.open("block/5")
+    next(link for link in window.all("table a") if link.text == "timestamp · set").click()
+    window.wait_for("none (inherent)", "Arguments")
+    assert window.hash == "#/extrinsic/5-0"
+    assert window.errors() == []
 
 
 def test_search_finds_each_kind_of_thing(chain: Chain, window: Browser, dispute: Any, task: str) -> None:

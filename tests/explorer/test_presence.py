@@ -61,3 +61,18 @@ def test_the_lists_show_who_has_left(recorded: RecordedNode, window: Browser, mo
     window.wait_for("Last seen", "Due blocks authored", "100\u202f% of", "Elections skip an absent validator")
     assert [badge.text for badge in window.all("table .badge")] == ["absent"]
     assert window.errors(NO_SOCKET) == []
+
+
+@pytest.mark.parametrize(
+    ("presence", "is_seen", "words"),
+    [("active", False, "This chain cannot tell"), ("silent", True, "probably offline"), ("active", True, "for tasks")],
+)
+def test_a_worker_is_called_eligible_only_if_it_is_known_to_run(
+    recorded: RecordedNode, window: Browser, presence: str, is_seen: bool, words: str
+) -> None:
+    (worker,) = recorded.answers["workers_get"]["roles"]
+    worker.update(presence=presence, lastSeen={"block": "0x1", "time": None} if is_seen else None)
+    recorded.answers["workers_standing"]["roles"][0]["obstacle"] = None
+    window.open(f"worker/{worker['account']}")
+    window.wait_for(words)
+    assert ("eligible for tasks" in window.text.lower()) == (words == "for tasks")

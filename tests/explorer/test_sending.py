@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from selenium.webdriver.common.keys import Keys
 
 from solvent.client import Client
 from solvent.node.config import development_genesis
@@ -16,6 +18,7 @@ from solvent.runtime.pallets.democracy import SetParameters
 from solvent.runtime.pallets.governance import Change
 from tests.explorer.browser import HOST_NAME, PHONE, Browser
 from tests.explorer.page_checks import fill, wait_for_text
+from tests.explorer.relay import Relay, relaying
 from tests.support.node import running_node
 
 pytestmark = pytest.mark.timeout(300)
@@ -31,6 +34,23 @@ def client(window: Browser, tmp_path: Path) -> Iterator[Client]:
         window.base = client.url
         yield client
         window.driver.get("about:blank")  # a node takes seconds to stop while a page is subscribed
+
+
+@pytest.fixture
+def relay(window: Browser, tmp_path: Path) -> Iterator[tuple[Relay, Client]]:
+    """A relay to a new chain's node, and a client. The browser shows Alice's transfer to Bob through the relay."""
+    with running_node(tmp_path, seal_seconds=0.2) as (node, client), relaying(node.rpc_port) as relay:
+        client.submit_and_wait(derive_seed("//Charlie"), "system", system.Remark(b"a block"))
+        window.base = relay.url
+        window.open(f"send/transfer/{to_ss58(BOB)}")
+        fill(window, "key", secret="//Alice")
+        yield relay, client
+        window.driver.get("about:blank")
+
+
+def go_to(window: Browser, path: str) -> None:
+    """Follow a link, which keeps the key."""
+    window.script("location.hash = arguments[0]", f"#/{path}")
 
 
 def confirm(window: Browser, form: str) -> None:
@@ -70,16 +90,71 @@ def test_a_reader_sends_tokens_votes_and_bonds(client: Client, window: Browser) 
     confirm(window, "send-bond")
     assert client.read(workers.WORKERS, (ALICE, "solver")).bond == 5500 * 10**9
 
+    wait_for_text(window, "#send-vote", "No open referenda")
     while client.read(democracy.REFERENDA, 0) is None:
         client.submit_and_wait(alice, "system", system.Remark(b"a block"))
+    wait_for_text(window, "#send-vote", "Conviction")
     window.open("referendum/0")
     window.one(".page-head a").click()
     fill(window, "key", secret="//Alice")
-    fill(window, "send-vote", aye="no", amount="7")
+    fill(window, "send-vote", aye="no", amount="7", conviction="6")
+    wait_for_text(window, "#send-vote .form-status", "more if your side wins")
+    (referendum,) = client.call("governance_referenda")["items"]
+    assert int(referendum["lockBlocks"][6]) == 32 * client.read(democracy.REFERENDA, 0).period
+    fill(window, "send-transfer", to=to_ss58(BOB), amount="1")
+    window.one("#send-transfer button.main")  # both are checked before either is sent
     confirm(window, "send-vote")
+    confirm(window, "send-transfer")
+    assert free(client, BOB) == before + 2_250_000_000
     [cast] = client.read(democracy.VOTERS, ALICE).votes
     assert (cast.referendum, cast.aye, cast.amount) == (0, False, 7 * 10**9)
     assert window.errors() == []
+
+
+def test_a_transfer_whose_answer_is_lost_is_paid_once_and_shown(relay: tuple[Relay, Client], window: Browser) -> None:
+    link, client = relay
+    before, turn = free(client, BOB), threading.Lock()
+
+    def has_node_accepted() -> bool:
+        with turn:
+            return bool(client.call("system_accountNextIndex", to_ss58(ALICE)))
+
+    fill(window, "send-transfer", amount="10")
+    send = window.one("#send-transfer button.main")
+    link.is_cut = has_node_accepted
+    send.click()
+    wait_for_text(window, "#send-transfer .form-status", "may still be executed")
+    assert window.one("#send-transfer [name=amount]").get_property("value") == ""
+    assert [button.is_enabled() for button in window.all("#send-transfer button")] == [False]
+    go_to(window, "blocks")
+    link.is_cut = lambda: False
+    window.wait_for("Newest first")
+    go_to(window, "send")
+    wait_for_text(window, "#send-transfer .form-status", "Included in block")
+    assert free(client, BOB) == before + 10 * 10**9
+
+
+def test_only_what_the_form_shows_can_be_sent(relay: tuple[Relay, Client], window: Browser) -> None:
+    link, client = relay
+    before, amount = free(client, BOB), window.one("#send-transfer [name=amount]")
+    link.flowing.clear()
+    fill(window, "send-transfer", amount="1000")
+    wait_for_text(window, "#send-transfer .form-status", "Dry run")
+    amount.send_keys(Keys.BACKSPACE * 2)
+    link.flowing.set()
+    fill(window, "send-bond", amount="1")  # its answer follows the cancelled one
+    wait_for_text(window, "#send-bond .form-status", "failed")
+    assert window.all("#send-transfer button.main") == []
+
+    fill(window, "send-transfer")
+    send = window.one("#send-transfer button.main")
+    window.script("arguments[0].value = '11'", amount)  # without an event, as some extensions do
+    send.click()
+    wait_for_text(window, "#send-transfer .form-status", "The form has changed")
+    assert free(client, BOB) == before
+
+    go_to(window, f"send/transfer/{to_ss58(ALICE)}")
+    window.wait(lambda: window.one("#send-transfer [name=to]").get_property("value") == to_ss58(ALICE))
 
 
 def test_a_worker_leaves_step_by_step_and_has_its_bond_back(window: Browser, tmp_path: Path) -> None:

@@ -49,6 +49,8 @@ class DisputedTaskChain:
         self.chain = market.chain
         self.task = "0x" + self.name.hex()
         self.view = View(market.chain, folder)
+        while self.view.indexes.advance():
+            pass
 
     def result(self, method: str, *params: Any) -> Any:
         response = ask(self.view, method, *params)

@@ -152,7 +152,7 @@ export interface MethodTypes {
   "explorer_extrinsics": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfListedExtrinsic };
   /**
    * Search for blocks, extrinsics, accounts, tasks, disputes and placements, best match first. The query is a number,
-   * or an address, hash or task name, or a prefix of one. Addresses and hashes may be abbreviated, as in
+   * an address or hash or a prefix of one, or a part of a task's name. Addresses and hashes may be abbreviated, as in
    * `5DWgEQ…iHSDK1`. If nothing matches and the index does not cover the whole chain, the call fails instead of
    * returning an empty list.
    */
@@ -1011,7 +1011,7 @@ export interface AccountDetail { account: string; publicKey: string; exists: boo
  * An extrinsic summary. `task` is the task that the call is about, if any. If the extrinsic combines several calls
  * with `utility.batch_all`, `task` is the first of their tasks.
  */
-export interface Action { hash: string; pallet: string; call: string; ok: boolean; fee: string; task: string | null }
+export interface Action { hash: string; signer: string | null; pallet: string; call: string; ok: boolean; fee: string; task: string | null }
 
 /**
  * A settled task whose final state another task continues from. `firstStep` is the position in the schedule at which
@@ -1327,9 +1327,9 @@ export interface Hold { reason: string; amount: string; task: string | null; pla
 
 /**
  * A storage provider. The `locked` part of its bond backs its `seats` in committees. A holder that is `leaving` is no
- * longer drawn. `earned` needs the index. Earnings before block `indexedFrom` are unknown.
+ * longer drawn. `earned` and `earnedInRole` are as for a worker. Earnings before block `indexedFrom` are unknown.
  */
-export interface Holder { account: string; bond: string; locked: string; seats: number; since: Moment; leaving: boolean; faults: number; slashed: string; earned: string | null; indexedFrom: string | null }
+export interface Holder { account: string; bond: string; locked: string; seats: number; since: Moment; leaving: boolean; faults: number; slashed: string; earned: string | null; earnedInRole: string | null; indexedFrom: string | null }
 
 /** A holder's signed statement that it stores the blobs of a placement. */
 export interface HolderReceipt { signed: Moment; placement: Placement }
@@ -1697,13 +1697,13 @@ export interface Record { name: string; fields: Array<Field>; docs: string; enco
  * A referendum. Voting closes at clock height `end`, and the decision is enacted at `effective`. - `threshold` is
  * `majority` for a simple majority. With `approve`, a lower turnout needs a larger majority to pass. With `object`, a
  * lower turnout needs a larger majority to reject. - `ayes` and `nays` are votes in units, weighted by conviction: a
- * voter's choice of how long to lock its tokens. - `turnout` is the tokens behind those votes. `electorate` is all
- * tokens that exist, or that existed when voting closed. - `share` is the ayes' share of the votes, and `needed` the
- * share that passes at this turnout. Both are in parts per 10^9. - `carried` is whether the referendum passed, or
- * would pass now.
+ * voter's choice of how long to lock its tokens. - `lockBlocks` is, by conviction, for how many clock blocks after
+ * `end` a winning vote stays locked. - `turnout` is the tokens behind those votes. `electorate` is all tokens that
+ * exist, or that existed when voting closed. - `share` is the ayes' share of the votes, and `needed` the share that
+ * passes at this turnout. Both are in parts per 10^9. - `carried` is whether the referendum passed, or would pass now.
  * - `status`: voting, passed, rejected, enacted, failed, cancelled; later releases may add values
  */
-export interface Referendum { number: number; decision: Decision; status: string; threshold: "approve" | "majority" | "object"; origin: "public" | "council"; begun: string; end: string; effective: string; ayes: string; nays: string; turnout: string; electorate: string; share: number; needed: number; carried: boolean }
+export interface Referendum { number: number; decision: Decision; status: string; threshold: "approve" | "majority" | "object"; origin: "public" | "council"; begun: string; end: string; effective: string; lockBlocks: Array<string>; ayes: string; nays: string; turnout: string; electorate: string; share: number; needed: number; carried: boolean }
 
 /** A register that holds an f32, f64, i32 or u32. */
 export interface Register { register: number; kind: string; bits: string; decimal: string }
@@ -2055,13 +2055,15 @@ export interface VerifierPool { verifiers: string; stake: string; all_verifiers:
 export interface Voter { account: string; usable: string; held: string; locks: Array<Lock>; votes: Array<Cast>; delegate: string | null; delegated: string; conviction: number; trusted: string; ballot: Array<string>; ballotAmount: string; ballotTotal: string; ballotFree: string | null; pledged: string }
 
 /**
- * An account in one worker role. It is eligible for tasks that need at most runtime version `rules`. `earned` needs
- * the index. Its `presence` is `silent` once its lease renewal is overdue, and `lapsed` once the chain has paused its
- * ask because of that. `lastSeen` is its last renewal. It is null if no renewal is recorded, which is always so before
- * runtime version 7 and on a development chain. Earnings before block `indexedFrom` are unknown.
+ * An account in one worker role. It is eligible for tasks that need at most runtime version `rules`. `earned` is the
+ * account's total, and `earnedInRole` this role's part. Rewards of a challenger count for the verifier, and those of a
+ * defender for the solver. Both need the index; the part is also null if the index has earnings without their role.
+ * Its `presence` is `silent` once its lease renewal is overdue, and `lapsed` once the chain has paused its ask because
+ * of that. `lastSeen` is its last renewal. It is null if no renewal is recorded, which is always so before runtime
+ * version 7 and on a development chain. Earnings before block `indexedFrom` are unknown.
  * - `role`: solver, verifier; later releases may add values
  */
-export interface Worker { account: string; role: string; price: string; capacity: number; bond: string; locked: string; since: string; jobs: Array<string>; completed: number; faults: number; slashed: string; rules: number; presence: "active" | "silent" | "lapsed" | "paused"; lastSeen: Moment | null; earned: string | null; indexedFrom: string | null }
+export interface Worker { account: string; role: string; price: string; capacity: number; bond: string; locked: string; since: string; jobs: Array<string>; completed: number; faults: number; slashed: string; rules: number; presence: "active" | "silent" | "lapsed" | "paused"; lastSeen: Moment | null; earned: string | null; earnedInRole: string | null; indexedFrom: string | null }
 
 export interface WorkerRoles { account: string; roles: Array<Worker>; unbonding: Array<Unbonding> }
 

@@ -74,6 +74,8 @@ function groupRow(move, leaf) {
     count: operations,
     operands: move.details.operands.length,
     chosen: leaf?.kind === "group" && disputedIndex >= 0 ? disputedIndex : null,
+    // The recipe numbers its operations across all groups.
+    number: leaf?.instructions[disputedIndex]?.operation,
     by: [move],
   };
 }
@@ -193,7 +195,7 @@ function rightText(row) {
   }
   const name = { elements: "element", operations: "operation", operands: "operand" }[row.kind];
   return [
-    h("strong", {}, `→ ${name} ${format.grouped(row.chosen)}`),
+    h("strong", {}, `→ ${name} ${format.grouped(row.number ?? row.chosen)}`),
     row.bits ? h("span", { class: "mono" }, format.sanitize(row.bits, 20)) : null,
   ];
 }

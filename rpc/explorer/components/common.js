@@ -125,6 +125,9 @@ export const task = (id, options = {}) => hash(id, { to: href("task", id), ...op
 export const taskName = (name) => h("bdi", { class: "task-name" }, format.sanitize(name, 48));
 export const dispute = (id) => h("a", { class: "num", href: href("dispute", id) }, `#${id}`);
 export const referendum = (id) => h("a", { class: "num", href: href("referendum", id) }, `#${id}`);
+/** The page of an item of a block's body. The node finds only signed ones by their hash. */
+export const extrinsicHref = ({ signer, hash: id, block, index }) =>
+  href("extrinsic", signer === null ? `${Number(block)}-${index}` : id);
 export const extrinsic = (id, options = {}) => hash(id, { to: href("extrinsic", id), ...options });
 
 /** `{block, time}` as a link to the block with how long ago it was. */

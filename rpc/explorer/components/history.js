@@ -6,7 +6,7 @@ import * as ui from "./common.js";
 import { callName, groupRows, repeatCount } from "./tables.js";
 import { saveCsv } from "../lib/csv.js";
 import { Feed } from "./feed.js";
-import { HistoryFilter } from "./history_filter.js";
+import { HistoryFilter, searchText } from "./history_filter.js";
 import { historyRows } from "../lib/history_rows.js";
 import { movementOf } from "../lib/movements.js";
 import { eventList, reasonText } from "./value.js";
@@ -77,7 +77,7 @@ function historyItem(row, account) {
     .filter((movement) => movement.change);
   const change = movements.reduce((sum, movement) => sum + movement.change, 0n);
   const title = row.extrinsic
-    ? h("a", { href: ui.href("extrinsic", row.extrinsic.hash) }, callName(row.extrinsic))
+    ? h("a", { href: ui.extrinsicHref({ ...row, ...row.extrinsic }) }, callName(row.extrinsic))
     : h("span", {}, movements.length ? paymentTitle(events, movements) : eventTitle(row.events));
   // The head states a payment, which its events would repeat.
   const details = change
@@ -121,6 +121,7 @@ export class History {
   #isSaving = false;
   #searchError = null;
   #saveStatus = "";
+  #texts = new WeakMap();
 
   constructor(context, account) {
     this.context = context;
@@ -141,8 +142,13 @@ export class History {
     return this;
   }
 
+  #textOf = (item) => {
+    if (!this.#texts.has(item)) this.#texts.set(item, searchText(item, historyItem(item, this.account).textContent));
+    return this.#texts.get(item);
+  };
+
   #matches() {
-    return this.feed.items.filter((item) => this.#filter.matches(item));
+    return this.feed.items.filter((item) => this.#filter.matches(item, this.#textOf));
   }
 
   #hasOlder() {
@@ -180,7 +186,7 @@ export class History {
     let cursor = null;
     do {
       const page = await this.#page(cursor, MAX_PAGE_SIZE);
-      items.push(...page.items.filter((item) => filter.matches(item)));
+      items.push(...page.items.filter((item) => filter.matches(item, this.#textOf)));
       cursor = filter.isTooOld(page.items.at(-1)) ? null : page.next;
       this.#saveStatus = `Reading the history: ${format.count(items.length, "entry", "entries")} so far …`;
       this.context.draw();

@@ -23,15 +23,18 @@ const KINDS = {
   failed: (item) => item.extrinsic?.ok === false,
 };
 
-/** Everything that an item can be found by, both as the chain spells it and as the page shows it. */
-function searchText({ extrinsic, events }) {
+/** Lower case, and numbers without the separators of their thousands. */
+const normalize = (text) => text.toLowerCase().replace(/(?<=\d)[\u202f,](?=\d{3})/g, "");
+
+/** Everything that an item can be found by: the text of its row, and its names and values as the chain spells them. */
+export function searchText({ extrinsic, events }, rowText) {
   const names = events.map((event) => [event.pallet, event.name]);
   if (extrinsic) names.push([extrinsic.pallet, extrinsic.call]);
   const spellings = names.map(([pallet, name]) => `${pallet}.${name} ${format.words(name)}`);
   const values = events
     .flatMap((event) => Object.values(event.fields).flat())
     .filter((value) => typeof value === "string");
-  return [extrinsic?.hash, ...spellings, ...values, ...values.map(nameOf)].join(" ").toLowerCase();
+  return normalize([rowText, extrinsic?.hash, ...spellings, ...values, ...values.map(nameOf)].join(" "));
 }
 
 /** One setting of the filter. `from` and `to` are days in UTC, as "2026-12-27", and both are included. */
@@ -49,12 +52,13 @@ export class HistoryFilter {
     return item !== undefined && item.time < Date.parse(this.from);
   }
 
-  matches(item) {
+  /** Whether an item passes. `textOf(item)` returns its `searchText`. */
+  matches(item, textOf) {
     if (this.isTooOld(item) || item.time >= Date.parse(this.to) + DAY_MS) return false;
     if (!KINDS[this.kind](item)) return false;
-    const words = this.text.toLowerCase().split(/\s+/).filter(Boolean);
+    const words = normalize(this.text).split(/\s+/).filter(Boolean);
     if (!words.length) return true;
-    const text = searchText(item);
+    const text = textOf(item);
     return words.every((word) => text.includes(word));
   }
 
@@ -77,7 +81,7 @@ export class HistoryFilter {
       h(
         "div",
         { class: "history-filter" },
-        field("text", "Contains", { type: "search", placeholder: "address, task id, call or event" }),
+        field("text", "Contains", { type: "search", placeholder: "any text, address or task id" }),
         field("from", "From (UTC)", { type: "date" }),
         field("to", "To (UTC)", { type: "date" }),
         action,

@@ -9,6 +9,7 @@ const RECHECK_BLOCKS = 10;
 
 const PRESENCE = {
   active: ["good", "Its ask is open."],
+  unknown: ["plain", "Its ask is open, but this chain cannot tell whether it is running."],
   silent: ["bad", "The renewal of its lease is overdue."],
   lapsed: ["plain", "Its lease was not renewed, so its ask is paused. It resumes when it runs again."],
   paused: ["plain", "It has stopped, or missed a deadline to accept."],
@@ -25,8 +26,11 @@ export function onRecheck(context, handler) {
   });
 }
 
+/** A worker's presence. An open ask shows nothing by itself: a development chain records no renewals. */
+export const presenceOf = ({ presence, lastSeen: seen }) => (presence === "active" && !seen ? "unknown" : presence);
+
 export function presenceBadge(worker) {
-  const presence = worker.presence ?? (worker.capacity ? "active" : "paused");
+  const presence = presenceOf(worker);
   const [tone, title] = Object.hasOwn(PRESENCE, presence) ? PRESENCE[presence] : [];
   return h("span", { title }, ui.badge(presence, tone));
 }

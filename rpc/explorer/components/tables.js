@@ -110,7 +110,7 @@ export const extrinsicColumns = [
   {
     head: "Call",
     cell: (extrinsic) => [
-      h("a", { href: ui.href("extrinsic", extrinsic.hash) }, callName(extrinsic)),
+      h("a", { href: ui.extrinsicHref(extrinsic) }, callName(extrinsic)),
       repeatCount(extrinsic),
       h(
         "span",

@@ -1,11 +1,13 @@
 // The account that this page signs with. Its key is only in the browser's Web Crypto, and only while the page is
 // open. The server of a page can read what is typed into it, so keys are accepted only on pages from a loopback address.
 
-import { Account } from "../client/index.js";
+import { pause } from "../client/connection.js";
+import { Account, Expired } from "../client/index.js";
 import { errorText } from "./format.js";
 
 const RATE_LIMITED = -32999;
 const UNAVAILABLE = -32002;
+const RETRY_MS = 500;
 
 /** Whether the page's host name is a loopback address. */
 export const isLoopback = (host = location.hostname) => /^(localhost|127(\.\d+){3}|\[::1\])$/.test(host);
@@ -31,8 +33,8 @@ export function parseAmount(text) {
   return BigInt(whole) * 1_000_000_000n + BigInt(part.padEnd(9, "0"));
 }
 
-/** Sign a call and dry-run it, so that a failing call is not submitted. Returns {signed, fee}. */
-export async function signAndDryRun(rpc, name, args) {
+/** Dry-run a call, so that a failing one is not submitted. Returns its fee. */
+export async function dryRunCall(rpc, name, args) {
   const signed = await rpc.sign(account, name, args);
   let dryRun;
   try {
@@ -42,8 +44,28 @@ export async function signAndDryRun(rpc, name, args) {
       throw new Error(`The balance does not cover the fee. Send tokens to ${account.address}.`);
     // Dry runs are rate-limited, and unavailable before the first block.
     if (![RATE_LIMITED, UNAVAILABLE].includes(error.code)) throw error;
-    return { signed, fee: await rpc.estimateFee(account.address, name, args) };
+    return rpc.estimateFee(account.address, name, args);
   }
   if (!dryRun.ok) throw new Error(`The dry run failed: ${errorText(dryRun.error)}`);
-  return { signed, fee: dryRun.fee };
+  return dryRun.fee;
+}
+
+/**
+ * Sign a call with the account's next nonce, submit it, and return its outcome with its `hash`. Once the node may have
+ * the extrinsic, only its expiry throws: any other error goes to `onUncertain(error)`, and the wait goes on.
+ */
+export async function submitCall(rpc, name, args, onUncertain) {
+  const signed = await rpc.submit(account, name, args).catch((error) => {
+    if (!error.signed) throw error;
+    return error.signed;
+  });
+  for (;;) {
+    try {
+      return { ...(await rpc.wait(signed)), hash: signed.hash };
+    } catch (error) {
+      if (error instanceof Expired) throw error;
+      onUncertain(error);
+    }
+    await pause(RETRY_MS);
+  }
 }

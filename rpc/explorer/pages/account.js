@@ -66,6 +66,13 @@ function holdTable(account) {
   return ui.table("Holds", columns, account.holds, { empty: "No holds: the whole balance is free." });
 }
 
+/** What a worker or holder has earned in its role; the account's total if the index cannot tell roles apart. */
+export function roleEarnings({ earned, earnedInRole, indexedFrom }) {
+  const amount = ui.roundedAmount(earnedInRole ?? earned);
+  const isTotal = earned !== null && earnedInRole === null;
+  return coverage.withSince([amount, isTotal ? h("span", { class: "dim" }, " in all roles") : null], indexedFrom);
+}
+
 export const workerFacts = (worker, kind = "") =>
   ui.facts(
     [
@@ -80,7 +87,7 @@ export const workerFacts = (worker, kind = "") =>
       ["completed", ui.number(worker.completed)],
       ["faults", ui.number(worker.faults)],
       ["slashed", ui.roundedAmount(worker.slashed)],
-      ["earned", coverage.withSince(ui.roundedAmount(worker.earned), worker.indexedFrom)],
+      ["earned", roleEarnings(worker)],
     ],
     kind,
   );

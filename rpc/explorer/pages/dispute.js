@@ -110,7 +110,7 @@ function controls(dispute, player, shown) {
   const text =
     shown === 0
       ? "Before the first move"
-      : `Move ${shown} of ${dispute.moves.length}: ${shortName(move.account)} (${move.mover}) plays ${format.words(move.kind)}`;
+      : `After move ${move.number}: ${shortName(move.account)} (${move.mover}) plays ${format.words(move.kind)}`;
   const slider = h("input", {
     type: "range",
     id: "move-slider",

@@ -76,6 +76,8 @@ function events(extrinsic) {
 }
 
 async function load(context, id) {
+  const [, block, index] = /^(\d+)-(\d+)$/.exec(id) ?? [];
+  if (block) return (await context.call("explorer_block", [Number(block)]))?.body[index] ?? null;
   try {
     return await context.call("explorer_extrinsic", [id]);
   } catch (error) {

@@ -3,6 +3,7 @@
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import * as ui from "../components/common.js";
+import { roleEarnings } from "./account.js";
 import { notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
 import { contentsOf, placementBadge, placementColumns, placementTrack, receiptCount } from "../components/placement.js";
@@ -27,7 +28,7 @@ const holderColumns = [
   {
     head: "Earned",
     num: true,
-    cell: (holder) => coverage.withSince(ui.roundedAmount(holder.earned), holder.indexedFrom),
+    cell: roleEarnings,
   },
 ];
 

@@ -4,22 +4,24 @@
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import * as ui from "../components/common.js";
+import { clockOf, timeTo } from "../lib/clock.js";
 import { nextLeaveCall, remainingLeaveSteps } from "../lib/leave_calls.js";
 import { isOpen } from "../components/referendum.js";
 import { NODE_URL } from "../lib/rpc.js";
-import { forgetKey, isLoopback, signAndDryRun, signerAddress, importKey, parseAmount } from "../lib/signer.js";
+import { dryRunCall, forgetKey, importKey, isLoopback, parseAmount, signerAddress, submitCall } from "../lib/signer.js";
 
 /** What a vote counts by its conviction, from 0 on. */
-const WEIGHTS = ["0.1× (no lock)", "1×", "2×", "3×", "4×", "5×", "6×"];
+const WEIGHTS = ["0.1×", "1×", "2×", "3×", "4×", "5×", "6×"];
 
 async function load(context) {
   const address = signerAddress();
-  const [account, standing, votes] = await Promise.all([
+  const [account, standing, votes, status] = await Promise.all([
     address && context.call("explorer_account", [address]),
     address && context.call("workers_standing", [address]),
     context.call("governance_referenda", { limit: 100 }),
+    context.call("governance_status", []),
   ]);
-  return { account, leaving: standing?.leaving ?? [], open: votes.items.filter(isOpen) };
+  return { account, leaving: standing?.leaving ?? [], open: votes.items.filter(isOpen), clock: clockOf(status) };
 }
 
 // --- fields
@@ -31,7 +33,10 @@ const choice = (name, options, chosen = null) =>
   h(
     "select",
     { name },
-    options.map(([value, words]) => h("option", { value, selected: String(value) === String(chosen) }, words)),
+    // Keys keep the selected option, and its value, when the list changes.
+    options.map(([value, words]) =>
+      h("option", { key: value, value, selected: String(value) === String(chosen) }, words),
+    ),
   );
 
 // --- the forms: their fields, their call, and its description
@@ -42,6 +47,15 @@ const transfer = {
   callOf: (values) => ["balances.transfer", { to: values.to.trim(), amount: parseAmount(values.amount) }],
   words: ({ to, amount: units }) => [ui.amount(units), " to ", ui.account(to)],
 };
+
+function lockText({ referendum: number, conviction }, { open, clock }) {
+  const referendum = open.find((one) => String(one.number) === number);
+  const blocks = Number(referendum.lockBlocks[conviction]);
+  const longer = blocks
+    ? `, and for ${format.durationInWords(blocks * clock.milliseconds)} more if your side wins`
+    : "";
+  return `locked until voting ends in ${timeTo(clock, referendum.end)}${longer}`;
+}
 
 const vote = {
   title: "Vote",
@@ -80,7 +94,13 @@ const vote = {
     "democracy.vote",
     { referendum, aye: aye === "yes", conviction, amount: parseAmount(tokens) },
   ],
-  words: (args) => [args.aye ? "yes" : "no", " on ", ui.referendum(args.referendum), " with ", ui.amount(args.amount)],
+  words: (args, data) => [
+    args.aye ? "yes on " : "no on ",
+    ui.referendum(args.referendum),
+    " with ",
+    ui.amount(args.amount),
+    `, ${lockText(args, data)}`,
+  ],
 };
 
 const bond = {
@@ -139,62 +159,88 @@ const FORMS = { transfer, vote, bond, leave };
 
 // --- dry run and submission
 
-function showStatus(context, name, next) {
-  context.state.steps = { ...context.state.steps, [name]: next };
+/** By form, the status of its last submission. It outlasts the page, so that whoever returns sees the outcome. */
+const submissions = new Map();
+let openPage = null;
+
+addEventListener("beforeunload", (event) => {
+  if ([...submissions.values()].some((status) => status.isBusy)) event.preventDefault();
+});
+
+function showCheck(context, name, status) {
+  context.state.checks = { ...context.state.checks, [name]: status };
   context.draw();
 }
 
-const failed = (error) => ({ tone: "bad-text", words: error.message });
-
-async function dryRun(context, name, values) {
-  const form = FORMS[name];
-  showStatus(context, name, { isBusy: true, words: "Dry run …" });
-  try {
-    const [call, args] = form.callOf(values, context.data);
-    const { signed, fee } = await signAndDryRun(context.rpc, call, args);
-    showStatus(context, name, { signed, words: [form.words(args), ", for a fee of ", ui.amount(fee), "."] });
-  } catch (error) {
-    showStatus(context, name, failed(error));
-  }
+function showSubmission(name, status) {
+  submissions.set(name, status);
+  openPage?.draw();
 }
 
-async function send(context, name, signed) {
-  showStatus(context, name, { isBusy: true, words: "Sent. Waiting for a block …" });
+const failed = (words) => ({ tone: "bad-text", words: () => words });
+const valuesOf = (element) => Object.fromEntries(new FormData(element));
+
+async function check(context, name, values) {
+  const [form, data] = [FORMS[name], context.data];
+  const running = { isBusy: true, words: () => "Dry run …" };
+  submissions.delete(name);
+  showCheck(context, name, running);
+  let result;
   try {
-    await context.rpc.handIn(signed);
-    const { ok, error, block } = await context.rpc.wait(signed);
-    const link = h("a", { href: ui.href("extrinsic", signed.hash) }, `block ${format.grouped(block)}`);
-    showStatus(context, name, ok ? { tone: "good-text", words: ["Included in ", link, "."] } : failed(error));
-    context.reload();
+    const [call, args] = form.callOf(values, data);
+    const fee = await dryRunCall(context.rpc, call, args);
+    const what = () => form.words(args, data);
+    const words = () => [what(), ", for a fee of about ", ui.amount(fee), "."];
+    result = { checked: { values, call, args, what }, words };
   } catch (error) {
-    showStatus(context, name, failed(error));
+    result = failed(error.message);
   }
+  // An edit has cancelled the check if another status has taken its place.
+  if (context.state.checks[name] === running) showCheck(context, name, result);
+}
+
+async function send(context, name, element, { values, call, args, what }) {
+  // The page itself changes a form, as when a referendum ends.
+  if (JSON.stringify(valuesOf(element)) !== JSON.stringify(values)) {
+    showCheck(context, name, failed("The form has changed. Check it again."));
+    return;
+  }
+  const show = (status) => showSubmission(name, { ...status, words: () => [what(), ". ", status.words()] });
+  const showWaiting = (words) => show({ isBusy: true, words: () => words });
+  const showUncertain = (error) =>
+    showWaiting(`It may still be executed, so do not send it again. Retrying: ${error.message} …`);
+  showWaiting("Waiting for a block …");
+  showCheck(context, name, null);
+  if (element.elements.amount) element.elements.amount.value = "";
+  try {
+    const { ok, error, block, hash } = await submitCall(context.rpc, call, args, showUncertain);
+    const link = () => h("a", { href: ui.href("extrinsic", hash) }, `block ${format.grouped(block)}`);
+    const failure = () => ["It failed in ", link(), `, and only the fee was paid: ${format.errorText(error)}`];
+    show(ok ? { tone: "good-text", words: () => ["Included in ", link(), "."] } : { tone: "bad-text", words: failure });
+  } catch (error) {
+    show(failed(`It was not executed: ${error.message}`));
+  }
+  openPage?.reload();
 }
 
 function card(context, data, name, chosen) {
   const form = FORMS[name];
-  const status = context.state.steps?.[name] ?? {};
+  const status = context.state.checks?.[name] ?? submissions.get(name) ?? {};
   const fields = form.fields(data, chosen);
   const submit = (event) => {
     event.preventDefault();
-    dryRun(context, name, Object.fromEntries(new FormData(event.target)));
+    check(context, name, valuesOf(event.target));
   };
-  const confirm = status.signed
-    ? h("button", { type: "button", class: "main", on: { click: () => send(context, name, status.signed) } }, "Send")
-    : null;
+  const click = (event) => send(context, name, event.target.form, status.checked);
+  const confirm = status.checked ? h("button", { type: "button", class: "main", on: { click } }, "Send") : null;
   return h(
     "form",
-    {
-      class: "card",
-      key: name,
-      id: `send-${name}`,
-      on: { submit, input: () => status.signed && showStatus(context, name, {}) },
-    },
+    { class: "card", key: name, id: `send-${name}`, on: { submit, input: () => showCheck(context, name, null) } },
     h("h3", {}, form.title),
     fields || h("p", { class: "dim" }, form.none),
     form.notes?.(data).map((note) => h("p", { class: "dim small" }, note)),
     fields ? h("p", { class: "form-actions" }, h("button", { disabled: status.isBusy }, "Check"), confirm) : null,
-    h("p", { class: `form-status ${status.tone ?? ""}`, role: "status" }, status.words),
+    h("p", { class: `form-status ${status.tone ?? ""}`, role: "status" }, status.words?.()),
   );
 }
 
@@ -204,7 +250,8 @@ function keySection(context, { account }) {
   if (account) {
     const forget = () => {
       forgetKey();
-      context.state.steps = {};
+      context.state.checks = {};
+      for (const [name, status] of submissions) if (!status.isBusy) submissions.delete(name);
       context.reload();
     };
     return ui.section(
@@ -272,6 +319,10 @@ export const sendPage = {
   title: () => "Send",
   notFound: () => remoteNodeNotice(),
   load,
+  watch: (context) => {
+    openPage = context;
+    context.onBlock(() => signerAddress() && context.reload());
+  },
   view: (data, context, parameter) => {
     const [name, ...chosen] = (parameter ?? "").split("/");
     const cards = () =>

@@ -7,8 +7,8 @@ import { filters, notFound } from "../components/tables.js";
 import { feedOf } from "../components/feed.js";
 import { nameOf } from "../lib/known_accounts.js";
 import { placementColumns } from "../components/placement.js";
-import { lastSeenColumns, presenceBadge } from "../components/presence.js";
-import { workerFacts } from "./account.js";
+import { lastSeenColumns, presenceBadge, presenceOf } from "../components/presence.js";
+import { roleEarnings, workerFacts } from "./account.js";
 import { isLoopback } from "../lib/signer.js";
 import { ROLE } from "../lib/labels.js";
 import * as coverage from "../components/coverage.js";
@@ -48,11 +48,7 @@ const columns = (workers) => [
         : ui.number(worker.faults),
   },
   { head: "Slashed", num: true, hide: true, cell: (worker) => ui.roundedAmount(worker.slashed) },
-  {
-    head: "Earned",
-    num: true,
-    cell: (worker) => coverage.withSince(ui.roundedAmount(worker.earned), worker.indexedFrom),
-  },
+  { head: "Earned", num: true, cell: roleEarnings },
 ];
 
 const key = (worker) => worker.account + worker.role;
@@ -137,14 +133,20 @@ const skippedTaskColumns = [
   { head: "Reason not assigned", wide: true, cell: (row) => withCode(row.reason) },
 ];
 
+function eligibilityText(obstacle, presence) {
+  if (obstacle) return [ui.badge("waits", "bad", "not eligible"), " ", withCode(obstacle)];
+  if (presence === "silent")
+    return [ui.badge("waits", "bad", "probably offline"), " The renewal of its lease is overdue."];
+  if (presence === "unknown")
+    return [ui.badge("stands", "plain", "eligible if it is running"), " This chain cannot tell whether it is."];
+  return ui.badge("stands", "good", "eligible for tasks");
+}
+
 /** Whether a worker is eligible, and why recent tasks skipped it. A new role may have no standing yet. */
-function eligibility(standing) {
+function eligibility(standing, presence) {
   if (!standing) return null;
-  const badge = standing.obstacle
-    ? ui.badge("waits", "bad", "not eligible")
-    : ui.badge("stands", "good", "eligible for tasks");
   return [
-    h("p", {}, badge, standing.obstacle ? [" ", withCode(standing.obstacle)] : null),
+    h("p", {}, eligibilityText(standing.obstacle, presence)),
     standing.maxStake ? h("p", {}, "Stakes at most ", ui.amount(standing.maxStake), " per job.") : null,
     standing.privateTasks === false ? h("p", {}, "Does not accept private tasks.") : null,
     standing.obstacle || !standing.passedBy.length
@@ -251,7 +253,10 @@ function view(worker, context) {
         registration.since
           ? h("span", {}, "since block ", ui.block(registration.since.block ?? registration.since))
           : null,
-        eligibility(worker.standing.roles.find(({ role }) => role === registration.role)),
+        eligibility(
+          worker.standing.roles.find(({ role }) => role === registration.role),
+          presenceOf(registration),
+        ),
         workerFacts(registration, "columns"),
         jobs(registration),
       ),

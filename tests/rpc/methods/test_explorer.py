@@ -11,6 +11,8 @@ from typing import Any
 import pytest
 
 from solvent.following import follow_loss, follow_task, wait_until_final
+from solvent.rpc.index.earnings import Earning
+from solvent.rpc.index.rows import _Builder, place_key
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import disputes, system, tasks
 from tests.rpc.market_chains import DisputedTaskChain, LedgerChain
@@ -156,6 +158,21 @@ def test_earnings_sum_up_to_what_the_worker_list_shows(disputed_chain: DisputedT
         assert str(paid) == worker["earned"]
         slashed = sum(int(item["amount"]) for item in earnings if item["kind"] == "slashed" and not item["feeFor"])
         assert str(slashed) == worker["slashed"]
+        own = {"solver": ("solver", "defender"), "verifier": ("verifier", "challenger", "audit_repaid")}[worker["role"]]
+        in_role = sum(int(item["amount"]) for item in earnings if item["kind"] == "paid" and item["role"] in own)
+        assert str(in_role) == worker["earnedInRole"]
+
+
+def test_each_role_of_an_account_has_its_own_earnings(tmp_path: Path) -> None:
+    view, worker = View(LedgerChain(), tmp_path), account("//Both")
+    builder = _Builder(view.indexes.get, 1)
+    for role, amount in (("solver", 70), ("verifier", 20), ("audit_repaid", 3), ("solver", 7)):
+        builder._sum(Earning(worker, role, bytes(32), amount), place_key(1, 0))
+    view.indexes._database.write(builder._rows)
+    assert [view.indexes.earned_in_role(worker, role) for role in ("solver", "verifier", "holder")] == [77, 23, 0]
+    view.indexes._database.write({b"R" + worker + b"solver": None})  # as in an index that began without roles
+    assert view.indexes.earned_in_role(worker, "verifier") is None
+    view.indexes.close()
 
 
 def test_search_finds_numbers_addresses_hashes_and_their_first_digits(disputed_chain: DisputedTaskChain) -> None:
@@ -184,7 +201,7 @@ def test_search_finds_numbers_addresses_hashes_and_their_first_digits(disputed_c
     assert kinds("nothing of the kind") == set()
 
 
-def test_search_finds_tasks_by_name_prefix(tmp_path: Path) -> None:
+def test_search_finds_tasks_by_a_part_of_their_name(tmp_path: Path) -> None:
     chain = LedgerChain(rules=tasks.NAMES_SINCE)
     market: Any = Market(tmp_path, chain=chain)  # type: ignore[arg-type]
     task = market.submit(tiny_task())
@@ -195,8 +212,15 @@ def test_search_finds_tasks_by_name_prefix(tmp_path: Path) -> None:
     def found(query: str) -> list[Any]:
         return [match["id"] for match in ask(view, "explorer_search", query)["result"] if match["kind"] == "task"]
 
-    assert found("Faces of 2024") == found(" faces") == found("f") == ["0x" + task.hex()]
-    assert found("old name") == found("faces of 2025") == found("2024") == found("Gr\u00fc\u00dfe") == []
+    assert (
+        found("Faces of 2024")
+        == found(" faces")
+        == found("f")
+        == found("2024")
+        == found("OF 20")
+        == ["0x" + task.hex()]
+    )
+    assert found("old name") == found("name") == found("faces of 2025") == found("Gr\u00fc\u00dfe") == []
     view.indexes.close()
 
 
