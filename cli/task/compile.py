@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import tempfile
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 from click import option
 
-from solvent.cli.output import explain, print_json, print_table, say
+from solvent.cli.output import explain, fail, print_json, print_table, say
 from solvent.cli.paths import UserPath
 from solvent.cli.task.local import capture_options
 from solvent.cli.task.options import JSON, VERBOSE, ExistingPath
@@ -19,7 +20,7 @@ from solvent.machine.sizes import format_size
 from solvent.ml import training
 from solvent.ml.submitter.pricing.block_space import build_placeholder, describe_refusals, get_preset_block, load_of
 from solvent.ml.submitter.tasks.private_tasks import keeps_samples_local
-from solvent.ml.submitter.tasks.task_files import capture
+from solvent.ml.submitter.tasks.task_files import capture, copy_bundle
 from solvent.ml.training.agreement import describe_training
 from solvent.ml.training.local_tensors import move_local_tensors_out
 from solvent.runtime.pallets import system
@@ -28,6 +29,9 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.releases.versions import newest_version
 from solvent.runtime.vm.schedule import prefers_recomputation
 from solvent.times import show_duration
+
+if TYPE_CHECKING:
+    from solvent.ml.training.bundle import Bundle
 
 
 @click.command("compile")
@@ -45,7 +49,10 @@ def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **o
     steps = options.pop("steps")
     batch_size = options.pop("batch_size")
     with tempfile.TemporaryDirectory() as folder:
-        bundle = capture(file, out or Path(folder), steps, batch_size, options)
+        has_own_files = out is not None and any(out.glob("*")) and not (out / training.bundle.RECORD_FILE).exists()
+        bundle = capture(file, Path(folder) if out is None or has_own_files else out, steps, batch_size, options)
+        if out is not None and has_own_files:
+            _copy_beside(bundle, out)
         secret_file = move_local_tensors_out(out) if out else None
         outline = training.local.outline(bundle)
         updates = len(bundle.update_ends)
@@ -85,6 +92,14 @@ def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **o
         say(f"The layers that stay local are in {secret_file}. Keep it secret, and back it up: the result needs it.")
     if out:
         say(f"Run it locally: solvent task run {out}")
+
+
+def _copy_beside(bundle: Bundle, out: Path) -> None:
+    """Copy a compiled task into a folder of the user's own files, unless it would replace one."""
+    taken = sorted(path.name for path in bundle.folder.iterdir() if os.path.lexists(out / path.name))
+    if taken:
+        fail(f"{out / taken[0]} exists and would be replaced; choose a new or empty folder")
+    copy_bundle(bundle, out)
 
 
 def describe_workers(rules: int, newest: str) -> str:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from solvent.cli.output import explain, print_json, print_table, say, show_amount
 from solvent.cli.task.curves import draw_curves
+from solvent.cli.task.output_files import keeping_foreign
 from solvent.cli.task.report import FULL_ASSURANCE, describe_price, pluralize
 from solvent.development import is_own_chain
 from solvent.errors import RpcFailed, UnknownTask
@@ -224,7 +225,8 @@ def _report_sweep(
     run: Run, plot: Path, curves: Curves, paid_by_task: dict[bytes, int], as_json: bool
 ) -> dict[str, Any]:
     """Write a sweep's plot, and print its ranking unless ``as_json``. Return its JSON fields."""
-    plot.write_text(curves.draw(run), encoding="utf-8")
+    with keeping_foreign(run, plot):
+        plot.write_text(curves.draw(run), encoding="utf-8")
     rounds = run.journal.rounds
     variants = run.plan.variants
     # A variant that survived more rounds ranks higher.

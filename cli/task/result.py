@@ -19,6 +19,7 @@ from solvent.cli.paths import UserPath
 from solvent.cli.suri import read_secret, signer_option
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import OUTPUT_FILE, model_command
+from solvent.cli.task.output_files import is_out_named
 from solvent.cli.task.report import task_label
 from solvent.client import Client
 from solvent.ml.submitter.engine.secure_model import secure_model
@@ -35,7 +36,11 @@ from solvent.runtime.pallets.tasks import OVER
 @shared.model_option(help="Write the model to this file.")
 @option("--folder", metavar="DIR", type=UserPath(), help="Write the model, its tokenizer and a certificate to DIR.")
 @option("--include-data", is_flag=True, help="Publish the training rows and first weights in DIR, for a replay.")
-@option("--force", is_flag=True, help="With --folder, keep no backup of another task's unchanged model.")
+@option(
+    "--force",
+    is_flag=True,
+    help="Overwrite model.safetensors. With --folder, keep no backup of another task's unchanged model.",
+)
 @option("--state", type=OUTPUT_FILE, help="Also write the training state with the optimizer, for --continue.")
 @option("--bundle", type=UserPath(), help="Score on this compiled folder. Default: the submitted one.")
 @shared.threads_option(help="Threads for scoring the model.")
@@ -55,16 +60,17 @@ def result(
 
     if folder:
         validate_destination(folder)  # before anything is downloaded
-    elif options["force"]:
-        raise click.UsageError("--force needs --folder")
     elif options["include_data"]:
         raise click.UsageError("--include-data needs --folder")
+    may_overwrite = folder is not None or options["force"] or is_out_named()
+    _require_free(out, may_overwrite)
     compiled = open_compiled(bundle) if bundle else kept_bundle(name)
     warnings: list[str] = []
     with Client(url) as client, redirect_stdout(sys.stderr) if as_json else nullcontext():
         if options["suri"]:
             secret_key = read_secret(options["suri"])
             _await_model(client, name, secret_key, Display(sys.stderr if as_json else None))
+            _require_free(out, may_overwrite)  # that may have taken hours
         else:
             _require_over(client, name)
         fetched = fetch_result(
@@ -113,6 +119,11 @@ def result(
         say(f"Loss {fetched.loss:.4f} {describe_loss_rows(compiled)} (with dropout)")
     else:
         say("Test accuracy unknown: this machine has no test set for the task.")
+
+
+def _require_free(out: Path, may_overwrite: bool) -> None:
+    if not may_overwrite and out.exists():
+        fail(f"{out} exists already; choose a file with --out, or overwrite it with --force")
 
 
 def _require_over(client: Client, task_id: bytes) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 from solvent.cli.output import fail, format_amount, say, show_amount
 from solvent.cli.prompts import confirm
 from solvent.cli.task.options import name_options
+from solvent.cli.task.output_files import is_out_named, keeping_foreign
 from solvent.cli.task.plans import Curves, show_quote, show_readers, show_result
 from solvent.cli.task.report import show_maximum
 from solvent.ml.submitter.errors import BudgetExceeded
@@ -21,6 +22,7 @@ from solvent.ml.submitter.launch.cost_cap import choose_limit, describe_excess, 
 from solvent.ml.submitter.request import to_solv
 from solvent.ml.submitter.retry import Waiting, log
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.results import Trained, require_finite
 from solvent.runtime.errors import SolventError
 
 
@@ -70,13 +72,19 @@ def follow_run(run: Run, out: Path, as_json: bool, suri: str | None) -> None:
             if isinstance(event, RoundFinished):
                 best = event.round.ranking[0]
                 if not best.job.is_interim:
-                    run.trained(best).save(out)
+                    _save(run, run.trained(best), out)
             if as_json and isinstance(event, Waiting | TaskReplaced):
                 log(event)
             elif not as_json and not isinstance(event, RunFinished):
                 display(event)
-        run.result().save(out)
+        _save(run, run.result(), out)
         show_result(run, out, curves, as_json)
+
+
+def _save(run: Run, trained: Trained, out: Path) -> None:
+    require_finite(trained)
+    with keeping_foreign(run, out, is_out_named()):
+        trained.save(out)
 
 
 def format_resume_command(run: Run, suri: str | None) -> str:
