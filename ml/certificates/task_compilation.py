@@ -25,10 +25,10 @@ from solvent.ml.certificates.program_comparison import has_sizes, is_same_traini
 from solvent.ml.certificates.program_costs import count_backed_steps
 from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
-from solvent.ml.certificates.start_comparison import compare_start, lacks_halves, list_certified_draws
+from solvent.ml.certificates.start_comparison import as_submitted, compare_start, lacks_halves, list_certified_draws
 from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.submitter.inputs.start_state import with_init
-from solvent.ml.submitter.tasks.task_files import capture, open_task
+from solvent.ml.submitter.tasks.task_files import capture, copy_bundle, open_task
 from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.ml.training.precision.half_programs import Formats
 from solvent.ml.training.tensors import layout_of
@@ -63,7 +63,8 @@ def _bind_compiler(verified: Verified, file: Path, as_script: bool = False) -> C
     first = list_first_tasks(verified.certified)[0]
     archive = {"reinitialize": True} if list_certified_draws(verified.certified, first.spec) else None
     threads = find_threads(verified)
-    return partial(capture, file, archive=archive, as_script=as_script, for_verification=True, threads=threads)
+    compile_file = partial(capture, file, archive=archive, as_script=as_script, for_verification=True, threads=threads)
+    return lambda *arguments: as_submitted(verified.certified, first.spec, compile_file(*arguments))
 
 
 def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
@@ -75,7 +76,12 @@ def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
     omitted = {name: (leaf.dtype, leaf.shape) for name, leaf in verified.weights.omitted.items()}
     halves = find_halves({**layout_of(map_model(verified)), **omitted})
     if source.is_dir():
-        return open_task(source, scratch).with_halves(halves).with_program(last.spec.program)
+        bundle = open_task(source, scratch)
+        if last.is_private:  # the reader's folder must stay as it is
+            copy_bundle(bundle, scratch)
+            first = list_first_tasks(verified.certified)[0]
+            bundle = as_submitted(verified.certified, first.spec, Bundle.open(scratch))
+        return bundle.with_halves(halves).with_program(last.spec.program)
     if last.origins:
         bundle = _bind_compiler(verified, source)(scratch).with_halves(halves)
         return _take_drawn_scalars(verified, bundle, source, scratch)

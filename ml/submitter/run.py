@@ -70,7 +70,7 @@ from solvent.ml.submitter.pricing.task_terms import covers_proxies, with_price_l
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
 from solvent.ml.submitter.tasks.publication import require_consent, with_consent
-from solvent.ml.submitter.tasks.results import PROVEN, Trained
+from solvent.ml.submitter.tasks.results import PROVEN, Trained, describe_divergence
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import is_url, keep_bundle, kept_bundle, open_compiled
 from solvent.ml.training import compiler_version
@@ -337,6 +337,7 @@ class Run:
                 raise InvalidRequest(f"`{key}` is {text!r}; Run.start takes only texts besides the budget")
         if not self.journal.entries:
             require_consent(self.client, self.request)
+            require_private_programs(self)
             fit_price_limits([self], lambda: self.quote.total <= limit)
             patiently(self.client, partial(require_node_space, self.client, self._secret_key, self.quote, self.request))
         self.journal.limit = limit
@@ -501,7 +502,10 @@ class Run:
             raise WaitTimedOut(f"run {self.name!r} is not finished after {timeout:g} seconds")
         finished_tasks = (finished for done in self.journal.rounds for finished in done.tasks.values())
         chosen = (finished for finished in finished_tasks if finished.task == self.journal.result)
-        return self.trained(next(chosen, self.journal.rounds[-1].ranking[0]))
+        trained = self.trained(next(chosen, self.journal.rounds[-1].ranking[0]))
+        if divergence := describe_divergence(trained):
+            raise PartFailed(divergence, take_snapshot(self.client, trained.name).task.spec)
+        return trained
 
     def certify(self, folder: Path | str, timeout: float | None = None, *, include_data: bool = False) -> Trained:
         """Return the `result`, after writing the model with its certificate and model card to a folder.
@@ -585,6 +589,15 @@ class Run:
             offer, _ = self.builder.price(job, self.journal.rounds)
             guarantees.append(offer.guarantee)
         return guarantees
+
+
+def require_private_programs(run: Run) -> None:
+    """Raise `InvalidRequest` if a new run is private, and its programs would publish what could be data."""
+    from solvent.ml.submitter.inputs.embedded_tensors import require_no_constants  # it needs NumPy
+
+    if run.request.readers:
+        for bundle in run.builder.bundles.values():
+            require_no_constants(bundle)
 
 
 def fit_price_limits(runs: Sequence[Run], is_within_cap: Callable[[], bool]) -> None:

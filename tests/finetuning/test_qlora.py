@@ -36,7 +36,6 @@ from solvent.formats.four_bit import find_codes
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.trainers import find_loop
-from solvent.ml.capture.lowering.dequantizing import LEVELS
 from solvent.ml.capture.user_step import wrappers
 from solvent.ml.capture.user_step.four_bit_layers import exposing_scales, list_four_bit_layers
 from solvent.ml.capture.user_step.other_quantizations import UnsupportedQuantization
@@ -44,6 +43,7 @@ from solvent.ml.harness import SolventLM
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.tasks import task_files
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.precision.four_bit_levels import LEVELS
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import CheckedProgram
 from tests.finetuning import tiny

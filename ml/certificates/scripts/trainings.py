@@ -29,7 +29,7 @@ from solvent.ml.certificates.program_comparison import depends_on_seed
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.certificates.scripts.call import ScriptCall, get_model
 from solvent.ml.certificates.scripts.syntax import Syntax
-from solvent.ml.certificates.start_comparison import list_certified_draws
+from solvent.ml.certificates.start_comparison import as_submitted, list_certified_draws
 from solvent.ml.progress import stage
 from solvent.ml.submitter.engine.pay_once import derive_order_seed
 from solvent.ml.submitter.inputs.cut_parts import read_inputs
@@ -161,7 +161,9 @@ class TrainingMatcher:
             raise CannotContinue("the folder's training ran in shards, so pass its task file")
         inherits = bool(parts[0].spec.base)
         redraws = call.keeps_any(list_certified_draws(self._verified.certified, parts[0].spec))
-        self.bundles.append(call.compile(folder, inherits, redraws))
+        self.bundles.append(
+            as_submitted(self._verified.certified, parts[0].spec, call.compile(folder, inherits, redraws))
+        )
         attempt = self._compare(call, parts, earlier)
         comparison = attempt.comparison
         if redraws:

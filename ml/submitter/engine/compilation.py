@@ -54,6 +54,10 @@ def make_compiler(
         if not compiled.is_whole:  # no refusal: one machine may pay, and the one with the secret fetch the result
             log(f"Warning: {compiled.describe_missing_secret()}. Until then, this machine cannot use the result.")
 
+        if request.readers:
+            from solvent.ml.submitter.inputs.embedded_tensors import upload_embedded  # it needs NumPy
+
+            compiled = upload_embedded(compiled)
         bundle = widen_if_needed(compiled, request)
         bundle = patiently(client, partial(drop_reports_if_needed, client, bundle, request))
         if request.readers:

@@ -32,7 +32,7 @@ from solvent.ml.submitter.launch.cost_cap import (
 )
 from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, to_solv
-from solvent.ml.submitter.run import SINGLE, Run, fit_price_limits
+from solvent.ml.submitter.run import SINGLE, Run, fit_price_limits, require_private_programs
 from solvent.ml.submitter.tasks.private_tasks import describe_readers, resolve_allowlist
 from solvent.ml.submitter.tasks.publication import require_consent
 from solvent.ml.submitter.tasks.task_files import kept_bundle
@@ -183,6 +183,7 @@ def open_evaluation(
         return run
     require_consent(client, request)
     run = Run.create(payment.secret_key, client, bundle, SINGLE, request, name, former_name=former_name)
+    require_private_programs(run)
     run.journal.extras["evaluation"] = digest
     return run
 

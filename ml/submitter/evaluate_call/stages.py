@@ -46,6 +46,7 @@ from solvent.ml.submitter.evaluate_call.runs import (
 )
 from solvent.ml.submitter.evaluate_call.score_folder import ScoreFolder
 from solvent.ml.submitter.events import BriefDisplay, TaskProgress
+from solvent.ml.submitter.inputs.embedded_tensors import require_no_rows
 from solvent.ml.submitter.inputs.start_state import Start, fit_to_state, require_same_map
 from solvent.ml.submitter.launch.cost_cap import count_spent
 from solvent.ml.submitter.local.run import LocalRun, show_digest
@@ -64,6 +65,7 @@ from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.column_names import read_column_names
 from solvent.ml.training.datasets.data import ColumnNames
+from solvent.ml.training.saved_models.folder_update import EarlierResult
 from solvent.ml.training.tensors import Tensors, layout_of
 from solvent.runtime.pallets import tasks
 from solvent.runtime.trees import root_of_joined
@@ -224,6 +226,9 @@ def run_local_evaluations(
         _print_comparisons(bundles)
         if folder is not None:
             bundles = folder.fit(None, bundles, request)
+            is_certified = EarlierResult.read(folder.path) is not None
+            for bundle in (*bundles, *(() if is_certified else (result.bundle for result in training))):
+                require_no_rows(bundle, bool(request.readers), folder.include_data)
 
         # 2. Create the runs. Each finds the states that an equal one has saved.
         runs = [

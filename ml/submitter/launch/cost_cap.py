@@ -12,7 +12,7 @@ from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.plan import Plan
 from solvent.ml.submitter.request import Request
-from solvent.ml.submitter.run import Run, fit_price_limits
+from solvent.ml.submitter.run import Run, fit_price_limits, require_private_programs
 from solvent.ml.submitter.tasks.publication import require_consent
 from solvent.runtime.pallets import tasks
 from solvent.runtime.parameters import TOKEN
@@ -32,7 +32,9 @@ def create_within_budget(
         choose_limit(run, budget, fit_quote(run, budget, public_name))
 
     require_consent(client, request)
-    return compile_within_budget(client, request, plan, budget, create, require_affordable)
+    run = compile_within_budget(client, request, plan, budget, create, require_affordable)
+    require_private_programs(run)
+    return run
 
 
 def fit_quote(run: Run, budget: int | None, public_name: str = "") -> int:

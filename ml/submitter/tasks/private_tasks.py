@@ -168,8 +168,8 @@ def describe_readers(allowlist: Allowlist | None, features: bool = False) -> str
     of_group = f" of group {allowlist.group!r}" if allowlist.group else ""
     return (
         f"You and {len(allowlist.accounts)} allowlisted workers{of_group} can read {data} and the trained model; "
-        "everybody else sees the architecture, learning rates, seeds, losses, any constants and small starting "
-        f"tensors in the programs and, in a dispute, {OPENED}."
+        "everybody else sees the architecture, learning rates, seeds, losses, single numbers in the code and, in a "
+        f"dispute, {OPENED}."
     )
 
 

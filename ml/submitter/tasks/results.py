@@ -81,6 +81,7 @@ class Trained:
         """Copy the trained weights into ``module``, which keeps its dtypes, and return it.
 
         :raises IncompatibleStart: if names or shapes differ.
+        :raises NoResult: if the training has diverged.
         """
         from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
         from solvent.ml.capture.validate.mode_switches import with_training_weights
@@ -90,7 +91,11 @@ class Trained:
         return module
 
     def save(self, path: Path | str) -> int:
-        """Write the model's ``state_dict`` to a safetensors file, and return its number of tensors."""
+        """Write the model's ``state_dict`` to a safetensors file, and return its number of tensors.
+
+        :raises NoResult: if the training has diverged.
+        """
+        require_finite(self)
         if self.bundle:
             model_format = self.bundle.model_format
             tensors = self.bundle.export_stored(self.state)
@@ -109,8 +114,10 @@ class Trained:
 
         :param include_data: as in `solvent.train`.
         :returns: The number of tensors.
+        :raises NoResult: if the training has diverged.
         """
         validate_consent(include_data)
+        require_finite(self)
         return write_folder(client, self, Path(folder), include_data)
 
     def accuracy(self, threads: int = 1) -> float | None:
@@ -120,6 +127,35 @@ class Trained:
     def loss(self, threads: int = 1) -> float | None:
         """Return the mean loss of the test set's first 16 full batches, in training mode; None without a test set."""
         return self.bundle.held_out_loss(self.state, threads, SCORED) if self.bundle else None
+
+
+def describe_divergence(trained: Trained, module: torch.nn.Module | None = None) -> str:
+    """Say which weights the training has made NaN or infinite; empty if none.
+
+    :param module: has the weights from before. Without it, the bundle tells which were infinite from the start.
+    """
+    from solvent.ml.training.weights.divergence import list_diverged  # it needs NumPy
+
+    infinite = None
+    if module is not None:
+        tensors = dict((*module.named_parameters(), *module.named_buffers()))
+
+        def infinite(name: str) -> bool:
+            return name in tensors and bool(tensors[name].isinf().any())
+
+    names = list_diverged(trained.state, trained.bundle, infinite)
+    if not names:
+        return ""
+    return (
+        f"the training diverged: {training.weights.start_weights.list_names(names)} ended with NaN or infinite values, "
+        "so the model is not loaded, saved or certified. Lower the learning rate, clip the gradients, or check the data"
+    )
+
+
+def require_finite(trained: Trained, module: torch.nn.Module | None = None) -> None:
+    """Raise `NoResult` with the text of `describe_divergence`, if there is one."""
+    if divergence := describe_divergence(trained, module):
+        raise NoResult(divergence)
 
 
 def describe_loss_rows(bundle: Bundle) -> str:
@@ -187,6 +223,7 @@ def load_weights(trained: Trained, module: torch.nn.Module) -> dict[int, bytes]:
                 f"{_describe_shape(trained_shape)} in the model of task 0x{trained.name.hex()}; build the module as "
                 "its task file does"
             )
+    require_finite(trained, module)
     roots = {}
     with torch.no_grad():
         for name, target in targets.items():
@@ -265,6 +302,9 @@ def fetch_result(  # noqa: PLR0913 - the options of `solvent task result`
     The last three arguments are those of `write_folder`.
     """
     trained = fetch_trained(client, task_id, bundle)
+    if whole is not None:  # also that of a diverged training, to look into
+        training.tensor_files.write_tensors(whole, trained.state)
+    require_finite(trained)
     if folder is not None:
         tensor_count = write_folder(client, trained, folder, include_data, discards_earlier, warn)
     elif bundle is None and trained.model_format == PLAIN:
@@ -274,8 +314,6 @@ def fetch_result(  # noqa: PLR0913 - the options of `solvent task result`
     else:
         tensor_count = trained.save(out)
     accuracy = trained.accuracy(threads)
-    if whole is not None:
-        training.tensor_files.write_tensors(whole, trained.state)
     loss = trained.loss(threads) if accuracy is None else None
     return Result(accuracy, loss, tensor_count)
 

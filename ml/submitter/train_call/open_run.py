@@ -27,7 +27,7 @@ from solvent.ml.submitter.launch.cost_cap import choose_limit, fit_quote
 from solvent.ml.submitter.plan import CheckpointStops, Single, Stops
 from solvent.ml.submitter.request import to_solv
 from solvent.ml.submitter.retry import wait_until
-from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.run import Run, require_private_programs
 from solvent.ml.submitter.tasks.private_tasks import require_public, resolve_allowlist
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle
@@ -84,6 +84,7 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
         require_certifiable(payer.client)
 
     run = _create_run(payer, requested, sent=earlier if task is None else None)
+    require_private_programs(run)
     first_spec = run.quote.rounds[0][0].offer.spec
     start = _confirm(run, payer, requested, extras)
 

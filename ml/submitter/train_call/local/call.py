@@ -26,6 +26,7 @@ from solvent.ml.submitter.accounting.task_names import read_record
 from solvent.ml.submitter.engine.cache_limit import prune_weights, read_limit
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.inputs.continued_format import compare_formats
+from solvent.ml.submitter.inputs.embedded_tensors import require_no_rows
 from solvent.ml.submitter.inputs.start_state import FRESH, Start, fit_to_state, require_same_map
 from solvent.ml.submitter.local.run import DIGEST, LocalRun, show_digest
 from solvent.ml.submitter.local.saved_states import states_folder
@@ -216,6 +217,10 @@ class LocalCall(Call):
     def _validate_folder(self) -> None:
         start = replace(self.origin, tasks=tuple(result.task.id for result in (self.held.lineage if self.held else ())))
         self.certified.validate_owner(self._list_own_tasks(), start, self.advances)
+        if self.certified.path is not None and self.run is not None:
+            earlier = [result.bundle for result in self.held.lineage] if self.held and self.run.spec.base else []
+            for bundle in (*earlier, self.run.bundle):
+                require_no_rows(bundle, bool(self.request.readers), self.certified.include_data)
 
     def _list_own_tasks(self) -> list[bytes]:
         """Return the tasks in the folder ``certify`` that are this run, wherever they have stopped."""

@@ -1,0 +1,91 @@
+"""NaN or infinite weights are never a success."""
+
+from __future__ import annotations
+
+import math
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+from torch import nn, optim
+
+import solvent
+from solvent.ml.submitter.errors import NoResult, PartFailed
+from solvent.ml.submitter.tasks.results import Trained
+from solvent.ml.submitter.train_call.user_objects import digest_weights
+from tests.support.notebook import Notebook
+
+X = torch.sin(torch.arange(48.0) ** 2).reshape(16, 3)
+
+
+def end_with(bias: list[float]) -> Trained:
+    return Trained(bytes(32), {"model.weight": np.ones((2, 1), "f4"), "model.bias": np.array(bias, "f4")}, None)
+
+
+@pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf])
+def test_a_diverged_model_is_not_loaded(value: float) -> None:
+    model = nn.Linear(1, 2)
+    before = digest_weights(model)
+    with pytest.raises(NoResult, match="the training diverged: bias ended with NaN or infinite values"):
+        end_with([0.5, value]).load_into(model)
+    assert digest_weights(model) == before
+
+
+def test_a_weight_may_be_infinite_from_the_start() -> None:
+    model = nn.Linear(1, 2)
+    model.bias.data[1] = -math.inf
+    assert end_with([0.5, -math.inf]).load_into(model).bias.tolist() == [0.5, -math.inf]
+
+
+def test_a_diverged_model_does_not_replace_a_file(tmp_path: Path) -> None:
+    (tmp_path / "model.safetensors").write_bytes(b"good")
+    with pytest.raises(NoResult, match="diverged"):
+        end_with([math.nan, 0]).save(tmp_path / "model.safetensors")
+    assert (tmp_path / "model.safetensors").read_bytes() == b"good"
+
+
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["True"])
+@pytest.mark.parametrize("local", [True, False])
+def test_a_call_that_diverges_keeps_the_model_and_the_folder_of_the_call_before(
+    local: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    model = nn.Linear(3, 1)
+    optimizer = optim.SGD(model.parameters(), lr=0.05)
+    folder = tmp_path / "model"
+
+    def read_all() -> tuple[str, dict[Path, bytes]]:
+        return digest_weights(model), {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+    with closing(Notebook(tmp_path, monkeypatch)) as notebook:
+        terms: dict[str, Any] = notebook.terms | {"local": local, "certify": folder, "advance": True, "compare": False}
+        solvent.train(model, nn.MSELoss(), optimizer, (X, X[:, :1]), steps=4, batch_size=4, **terms)
+        good = read_all()
+        optimizer.param_groups[0]["lr"] = 1e30
+
+        with pytest.raises(NoResult, match="the training diverged"):
+            solvent.train(model, nn.MSELoss(), optimizer, (X, X[:, :1]), steps=4, batch_size=4, **terms)
+
+        assert read_all() == good
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_a_run_that_diverges_has_no_result(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "task.py").write_text(
+        "import torch\n"
+        "DATA, STEPS, BATCH_SIZE = {'x': torch.eye(4), 'y': torch.ones(4, 1)}, 4, 4\n"
+        "COMPARE = False\n"
+        "def build():\n"
+        "    model = torch.nn.Linear(4, 1)\n"
+        "    return model, torch.nn.MSELoss(), torch.optim.SGD(model.parameters(), lr=1e30)\n"
+    )
+    with closing(Notebook(tmp_path, monkeypatch)) as notebook:
+        payer = notebook.terms["account"]
+        run = solvent.submit(tmp_path / "task.py", budget=50, account=payer.seed, node=payer.client)
+        with pytest.raises(PartFailed, match="diverged"):
+            run.certify(tmp_path / "model")
+    assert not (tmp_path / "model").exists()
