@@ -77,7 +77,7 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
     batch_size = options.pop("batch_size")
     folder = options.pop("certify")
     include_data = options.pop("include_data")
-    accepted = read_accept(options.pop("accept"))
+    accepted = read_accept(options.pop("accept"), certifies=folder is not None)
     start = shared.take(Start, options)  # the options that are left describe a model archive
     _validate_folder(folder, include_data, start)
     open_backend(device, threads)  # report a missing device before compiling

@@ -18,6 +18,7 @@ from solvent.ml.capture.user_step.objective import Loss, Objective, Preprocess
 from solvent.ml.capture.user_step.step_arguments import Step
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.datasets.data import Dataset
+from solvent.ml.training.differences import Difference
 from solvent.runtime.errors import SolventError
 
 DEFAULT_BATCH_SIZE, DEFAULT_STEPS = 64, 1000
@@ -60,8 +61,6 @@ class OriginalData:
     data: Any = None
     seed: int = 0
     loss: Loss | None = None
-    epochs: float | None = None
-    """The epochs that were asked for, if the task shuffles the samples."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -117,6 +116,10 @@ class TrainingConfig:
     """Whether the program should also output the gradient norm, and the tensors that the loss marks as reported."""
     reinitialize: bool = False
     """Whether the task draws the model's fresh weights from its seed. Otherwise they keep their values."""
+    advances: bool = False
+    """Whether the training is one call of a loop, which may step a scheduler between its calls."""
+    refusals: Sequence[Difference] = ()
+    """The differences that the front end has found."""
 
     def __post_init__(self) -> None:
         validate_sizes(self.steps, self.batch_size, len(self.train))

@@ -1,4 +1,4 @@
-"""Warnings about data that is valid, but probably not read as its user means it."""
+"""Doubts about data that is valid, but probably not read as its user means it."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import numpy as np
 from solvent.ml.samples.sample_fields import PASS_BATCHES, is_like_batch
 from solvent.ml.samples.sources import split_source
 from solvent.ml.training.datasets.data import Dataset
+from solvent.ml.training.differences import Difference, Kind
 
 LARGEST_USUAL_BATCH = 512
 FEWEST_NUMBERED_ROWS = 8
@@ -38,8 +39,8 @@ ROW_NUMBER = (
 )
 
 
-def list_doubts(data: Any, source: Any, train: Dataset, batch_size: int | None) -> Iterator[str]:
-    """Yield the warnings about fixed samples. Nothing is read or called again.
+def list_doubts(data: Any, source: Any, train: Dataset, batch_size: int | None) -> Iterator[Difference]:
+    """Yield the doubts about fixed samples. Nothing is read or called again.
 
     :param data: as the user passed it. ``source`` is the result of `call_source`, and ``train`` that of `load_data`.
     :param batch_size: None if the user gave none.
@@ -47,15 +48,21 @@ def list_doubts(data: Any, source: Any, train: Dataset, batch_size: int | None) 
     samples, held_out = split_source(source)
     if isinstance(samples, list) and len(samples) == len(train) and is_like_batch(samples[0]):
         shapes = ", ".join(f"{name} {list(array.shape[1:])}" for name, array in train.fields.items())
-        yield LIST_OF_BATCHES.format(samples=len(train), shapes=shapes, remedy=PASS_BATCHES, size=batch_size or "N")
+        text = LIST_OF_BATCHES.format(samples=len(train), shapes=shapes, remedy=PASS_BATCHES, size=batch_size or "N")
+        yield Difference(Kind.DATA, text)
     elif isinstance(source, list) and held_out is not None:
         if len(train) <= LARGEST_USUAL_BATCH and is_like_batch(samples):
-            yield TWO_BATCHES
+            yield Difference(Kind.DATA, TWO_BATCHES)
     elif callable(data) and held_out is None and isinstance(samples, tuple | list | Mapping):
         fits_one_batch = len(train) <= (batch_size or LARGEST_USUAL_BATCH)
-        if fits_one_batch or _is_named_for_batch(data):
-            yield ONE_BATCH.format(samples=len(train))
+        if (fits_one_batch and not _is_named_for_dataset(data)) or _is_named_for_batch(data):
+            yield Difference(Kind.DATA, ONE_BATCH.format(samples=len(train)))
     yield from list_row_numbers(train)
+
+
+def _is_named_for_dataset(function: Any) -> bool:
+    """Check for a task file's ``def DATA``, which returns all samples by definition."""
+    return getattr(function, "__name__", "") == "DATA"
 
 
 def _is_named_for_batch(function: Any) -> bool:
@@ -68,8 +75,8 @@ def _is_named_for_batch(function: Any) -> bool:
     return any(name.lower().endswith("batch") for name in names)
 
 
-def list_row_numbers(train: Dataset) -> Iterator[str]:
-    """Yield a warning for each input column of a table that seems to number its rows."""
+def list_row_numbers(train: Dataset) -> Iterator[Difference]:
+    """Yield a doubt for each input column of a table that seems to number its rows."""
     names = train.columns.features
     for place, name in enumerate(names):
         column = train.fields["features"][:, place]
@@ -84,7 +91,7 @@ def list_row_numbers(train: Dataset) -> Iterator[str]:
             is_dense = float(column.max()) - float(column.min()) < 2 * len(column)
             is_numbering = len(names) > 1 and len(column) >= FEWEST_NUMBERED_ROWS and is_dense and _are_distinct(column)
         if is_numbering:
-            yield ROW_NUMBER.format(name=name)
+            yield Difference(Kind.DATA, ROW_NUMBER.format(name=name))
 
 
 def _are_distinct(column: np.ndarray) -> bool:

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from itertools import dropwhile, pairwise
 from pathlib import Path
 from typing import NamedTuple
 
 from solvent.ml.samples.table_cells import NO_VALUE, is_numeric, is_word, read_digits
 from solvent.ml.training.datasets.errors import DataMalformed
+from solvent.ml.training.differences import Difference, Kind
+from solvent.user_warnings import warn_user
 
 Rows = list[tuple[int, list[str]]]
 """Rows of cells, each with the number of its line."""
@@ -29,6 +34,28 @@ OUTLIER = 5
 
 class AmbiguousHeader(UserWarning):
     """The first lines of a table could be read in another way."""
+
+
+_NOTED = ContextVar[list[Difference] | None]("ambiguous headers", default=None)
+
+
+@contextmanager
+def noting_ambiguous_headers() -> Iterator[list[Difference]]:
+    """Yield a list that gets the doubts about the tables that this block reads, in place of `AmbiguousHeader`."""
+    noted: list[Difference] = []
+    token = _NOTED.set(noted)
+    try:
+        yield noted
+    finally:
+        _NOTED.reset(token)
+
+
+def report_ambiguous_header(doubt: str) -> None:
+    """Note a `Header.doubt`, or warn of it outside `noting_ambiguous_headers`."""
+    if (noted := _NOTED.get()) is None:
+        warn_user(doubt, AmbiguousHeader)
+    else:
+        noted.append(Difference(Kind.DATA, f"{doubt[0].upper()}{doubt[1:]}."))
 
 
 class Header(NamedTuple):

@@ -14,11 +14,10 @@ import numpy as np
 from solvent.ml.samples.chunked_tables import gather
 from solvent.ml.samples.table_cells import CURRENCY, has_several_numbers, is_text_column, read_digits
 from solvent.ml.samples.table_format import TableFormat, allowing_long_cells, detect_format
-from solvent.ml.samples.table_header import UNNAMED, AmbiguousHeader
+from solvent.ml.samples.table_header import UNNAMED, report_ambiguous_header
 from solvent.ml.training.datasets.data import DataMalformed
 from solvent.ml.training.large_arrays import LARGE
 from solvent.ml.training.tensor_files import PIECE_BYTES
-from solvent.user_warnings import warn_user
 
 Columns = Mapping[str, np.ndarray]
 WORDS = {"true": 1.0, "false": 0.0}
@@ -33,7 +32,7 @@ def read_text(path: Path) -> Columns:
     except csv.Error as error:
         raise DataMalformed(f"{path} is not a valid table: {error}") from None
     if form.doubt:
-        warn_user(form.doubt, AmbiguousHeader)
+        report_ambiguous_header(form.doubt)
     twice = next((name for name, count in Counter(form.columns).items() if name and count > 1), None)
     if twice is not None:
         raise DataMalformed(f"{path} has two columns called {twice!r}")

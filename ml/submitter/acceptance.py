@@ -13,13 +13,16 @@ from solvent.ml.training.differences import Difference, Kind
 NOTHING_TRAINED = "Solvent may not do what your script says, so nothing was trained or paid."
 
 
-def read_accept(accept: str | Iterable[str]) -> frozenset[Kind]:
-    """Return the kinds that one name or several stand for. Raises `InvalidRequest` for an unknown one."""
+def read_accept(accept: str | Iterable[str], certifies: bool = False) -> frozenset[Kind]:
+    """Return the kinds that a call allows: its names, and `Kind.FOLDER` unless it ``certifies`` a folder.
+
+    :raises InvalidRequest: for an unknown name.
+    """
     names = list(accept) if isinstance(accept, Iterable) and not isinstance(accept, str) else [accept]
     for name in names:
         if name not in list(Kind):
             raise InvalidRequest(f"`accept` has {name!r}; it takes one or several of {', '.join(Kind)}")
-    return frozenset(map(Kind, names))
+    return frozenset(map(Kind, names if certifies else [*names, Kind.FOLDER]))
 
 
 def require_accepted(

@@ -209,7 +209,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
 
     limit = None if budget is None else parse_solv(budget, "budget")
     request = with_consent(request, public)
-    accepted = read_accept(accept)
+    accepted = read_accept(accept, certifies=certify is not None)
     objects = (model, loss, optimizer, data)
     loop, settings = _read_arguments(objects, validation, steps, epochs, variables)
     validate_one_process(optimizer, data)

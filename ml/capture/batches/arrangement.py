@@ -76,6 +76,8 @@ class Arrangement:
     """What the user must know before paying."""
     padding_note: str = ""
     """The one of ``notes`` that says that padding changes the loss, or may; empty if there is none."""
+    refusals: tuple[str, ...] = ()
+    """Those of ``notes`` whose cause changes gradients, or could not be checked."""
     inexact: frozenset[int] = frozenset()
     """The updates that differ from the recorded ones by more than rounding; ``notes`` says why."""
     difference: str = ""

@@ -62,6 +62,7 @@ class PaddingEffects:
         # The changes that were right where they were chosen, but may be wrong in any update that has them.
         self._doubted = set(plan.doubted)
         self._filling_note = ""
+        self._is_filling_measured = False
         self._gap = 0.0
 
     def add_findings(self, probe: Probe, trials: Mapping[int, Trial], findings: Mapping[int, Finding]) -> None:
@@ -87,6 +88,7 @@ class PaddingEffects:
         filled = self._changes.filled
         if FILLING in self._doubted:
             self._filling_note = self._describe_short(FILLED, filled)
+            self._is_filling_measured = True
         elif _updates_running_variance(probe.model):
             self._filling_note = self._describe_short(REPEATED, filled)
             self._wrong[FILLING].update(filled)
@@ -119,6 +121,12 @@ class PaddingEffects:
     def list_notes(self) -> tuple[str, ...]:
         """Return a note for each cause of a difference, which says what would remove it."""
         return tuple(filter(None, [self.describe_padding(), self._describe_borrowing(), self._filling_note]))
+
+    def list_refusals(self) -> tuple[str, ...]:
+        """Return those of `list_notes` whose cause changes gradients, or could not be checked."""
+        padding = self.describe_padding() if self._changes.padded else ""
+        filling = self._filling_note if self._is_filling_measured else ""
+        return tuple(filter(None, [padding, self._describe_borrowing(), filling]))
 
     def describe_padding(self) -> str:
         """Return the note on padding; empty if it changes nothing."""

@@ -29,6 +29,7 @@ from solvent.ml.capture.user_step.objective import scale_bytes
 from solvent.ml.progress import stage
 from solvent.ml.samples.doubts import list_row_numbers
 from solvent.ml.samples.paths import load_path
+from solvent.ml.samples.table_header import noting_ambiguous_headers
 from solvent.ml.training.datasets.data import Dataset
 
 SUFFIXES = (".pt2", ".onnx")
@@ -108,10 +109,8 @@ def from_archive(
 
     if settings.data is None:
         warn(NO_DATA_WARNING)
-    with stage("loading the data"):
+    with stage("loading the data"), noting_ambiguous_headers() as headers:
         train, test = load_samples("mnist" if settings.data is None else settings.data)
-    for doubt in list_row_numbers(train):
-        warn(doubt)
     return TrainingConfig(
         trainer=Supervised(model, LOSSES[settings.loss](), build_optimizer(model, settings)),
         train=train,
@@ -119,6 +118,7 @@ def from_archive(
         steps=steps or DEFAULT_STEPS,
         batch_size=exported_batch_size or batch_size or DEFAULT_BATCH_SIZE,
         evaluation_batch=exported_batch_size,
+        refusals=[*headers, *list_row_numbers(train)],
         preprocess=prepare,
         initial=initial,
     )

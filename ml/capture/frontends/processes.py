@@ -14,7 +14,7 @@ from solvent.ml.capture.config import DEFAULT_BATCH_SIZE
 from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.samples.sources import TaskFileError
-from solvent.user_warnings import warn_user
+from solvent.ml.training.differences import Difference, Kind
 
 ONE_WORKER = "one worker trains a task"
 START_ONE = "start it with `python`, without torchrun or accelerate launch"
@@ -47,9 +47,26 @@ def advise_batch_size(factor: int, data: Any, batch_size: int | None) -> str:
     return f"set batch_size={factor * rows} instead of {rows}"
 
 
+def list_process_differences(data: Any, batch_size: int | None) -> Iterator[Difference]:
+    """Yield a difference if a plain call runs in one of several processes, since it trains alone."""
+    if (processes := count_processes()) > 1:
+        yield Difference(
+            Kind.LOOP,
+            f"This script runs in {processes} processes, but each call of solvent.train is a training of its own, on "
+            f"the batches of its process only. {_advise_one_process(processes, data, batch_size)}.",
+        )
+
+
+def _advise_one_process(processes: int, data: Any, batch_size: int | None) -> str:
+    return (
+        f"For the batch of all {processes}, {START_ONE}; pass the model without DistributedDataParallel and the data "
+        f"without DistributedSampler; and {advise_batch_size(processes, data, batch_size)}"
+    )
+
+
 @contextmanager
 def explaining_processes(model: Any, data: Any, batch_size: int | None, is_plain: bool) -> Iterator[None]:
-    """In one of several processes, warn that a plain call trains alone, and explain a refusal of DDP's wrapper.
+    """In one of several processes, explain a plain call's refusal of DDP's wrapper.
 
     A library's trainer knows whether it uses the other processes, and is refused with its own settings.
     """
@@ -57,19 +74,12 @@ def explaining_processes(model: Any, data: Any, batch_size: int | None, is_plain
     if processes == 1 or not is_plain:
         yield
         return
-    advice = (
-        f"For the batch of all {processes}, {START_ONE}; pass the model without DistributedDataParallel and the data "
-        f"without DistributedSampler; and {advise_batch_size(processes, data, batch_size)}"
-    )
-    warn_user(
-        f"This script runs in {processes} processes, but each call of solvent.train is a training of its own, on the "
-        f"batches of its process only. {advice}."
-    )
     try:
         yield
     except (UnsupportedOperator, DifferentTraining):
         if not isinstance(model, nn.Module) or not any(map(_is_distributed, model.modules())):
             raise
+        advice = _advise_one_process(processes, data, batch_size)
         raise TaskFileError(f"the model is spread over {processes} processes, but {ONE_WORKER}. {advice}") from None
 
 

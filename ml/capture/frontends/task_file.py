@@ -40,7 +40,7 @@ from solvent.ml.capture.validate.model_checks import _has_weights, validate_buil
 from solvent.ml.progress import stage
 from solvent.ml.samples.doubts import list_doubts
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data, split_source
-from solvent.user_warnings import warn_user
+from solvent.ml.samples.table_header import noting_ambiguous_headers
 
 RECORDING_SEED = 0
 """The seed under which a task file's loader is recorded, so that the file always compiles to the same task."""
@@ -81,7 +81,7 @@ def from_task_file(
         if as_script:
             _build_once(file)  # which may set the seed
             seed = torch.initial_seed()
-        config = from_settings(file.names, path.parent, steps, batch_size, file.read_built, warn, seed)
+        config = from_settings(file.names, path.parent, steps, batch_size, file.read_built, seed)
     if untested := describe_untested():  # only now, since `build` may import the libraries
         warn(f"{untested}.")
     return config
@@ -133,7 +133,6 @@ def from_settings(
     steps: int | None = None,
     batch_size: int | None = None,
     read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None,
-    warn: Callable[[str], None] = warn_user,
     seed: int = RECORDING_SEED,
 ) -> TrainingConfig:
     """Describe the training that a task file's settings ask for; paths are relative to ``beside``. ``read_built``
@@ -146,20 +145,24 @@ def from_settings(
         if recorded := record_source(source, batch_size, steps, epochs, seed):
             steps, epoch, fields, configure = recorded.steps, recorded.epoch, recorded.fields, recorded.configure
         else:
-            train, test = load_data(source, beside, names.get("TARGET"))
-            for doubt in list_doubts(names.get("DATA"), source, train, batch_size):
-                warn(doubt)
+            with noting_ambiguous_headers() as headers:
+                train, test = load_data(source, beside, names.get("TARGET"))
+            refusals = [*headers, *list_doubts(names.get("DATA"), source, train, batch_size)]
             batch_size = batch_size or find_batch_size(source) or DEFAULT_BATCH_SIZE
-            originals = OriginalData(split_source(source)[0], epochs=epochs)
-            epoch = count_epoch_steps(
-                originals.data, len(train), batch_size, names.get("SCHEDULE_INTERVAL"), names.get("EPOCHS")
-            )
+            originals = OriginalData(split_source(source)[0])
+            epoch = count_epoch_steps(originals.data, len(train), batch_size)
             fields = list(train.fields)
             steps = steps or (epochs or 0) * epoch
             validate_sizes(steps, batch_size, len(train))  # before a large model is built
             train = train if "DATA" in names else replace(train, note=NO_DATA)
             configure = partial(
-                TrainingConfig, train=train, test=test, steps=steps, batch_size=batch_size, given=originals
+                TrainingConfig,
+                train=train,
+                test=test,
+                steps=steps,
+                batch_size=batch_size,
+                given=originals,
+                refusals=refusals,
             )
     interval = read_interval(names, steps, epoch)
     with stage("building the model"), disabling_wrappers():

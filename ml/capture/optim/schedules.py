@@ -56,10 +56,10 @@ def choose_interval(requested: str | None, epochs: float, steps: int, epoch: int
     return Interval(is_explicit=requested is not None, epochs=epochs)
 
 
-def count_epoch_steps(data: Any, samples: int, batch_size: int, requested: str | None, epochs: float | None) -> int:
+def count_epoch_steps(data: Any, samples: int, batch_size: int) -> int:
     """Return the steps of an epoch over shuffled ``data``. A loop over a loader also counts its short last batch."""
     full = max(1, samples // batch_size)
-    if requested != "epoch" or epochs or not isinstance(data, DataLoader) or data.drop_last:
+    if not isinstance(data, DataLoader) or data.drop_last:
         return full
     return math.ceil(samples / batch_size)
 

@@ -28,12 +28,13 @@ from solvent.ml.training.bundle import (
     narrow_record,
 )
 from solvent.ml.training.datasets.data import Dataset
+from solvent.ml.training.differences import Difference, Kind
 from solvent.runtime import codec
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Program
 
 NOT_COMPARED = "The program was not compared with PyTorch, because a cache outside the model holds traced tensors."
-IN_INSTALLED_PACKAGE = "Warning: this training may differ from PyTorch's. In an installed package, {}."
+IN_INSTALLED_PACKAGE = "This training may differ from PyTorch's. In an installed package, {}."
 ON_META = "The model is on the meta device: it was not compared with PyTorch, and all its weights count as uploaded."
 
 
@@ -56,7 +57,9 @@ def compare_with_pytorch(compilation: Compilation, may_compare: Callable[[Bundle
                 error.args = (str(error).replace(UNKNOWN_CAUSE, cause),)
             raise
         if compared.steps and (cause := _find_installed_cause(compilation)):
-            compared = compared._replace(steps=0, note=f"{IN_INSTALLED_PACKAGE.format(cause)} {compared.note}".strip())
+            text = IN_INSTALLED_PACKAGE.format(cause)
+            compilation.refusals.append(Difference(Kind.STEP, text))
+            compared = compared._replace(steps=0, note=f"{text} {compared.note}".strip())
 
     compilation.compared = compared
     is_unconfirmed = compilation.unpadded is not None and not compared.is_unpadded

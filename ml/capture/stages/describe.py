@@ -8,8 +8,9 @@ from solvent.ml.capture.stages.compilation import Compilation
 from solvent.ml.capture.validate.checkpointing import describe_checkpointing
 from solvent.ml.capture.validate.guesses import list_guesses
 from solvent.ml.capture.validate.known_differences import describe_difference, describe_replaced_step
-from solvent.ml.capture.validate.model_checks import find_suspicious_settings
+from solvent.ml.capture.validate.model_checks import find_suspicious_settings, list_field_doubts
 from solvent.ml.capture.validate.summary import describe_columns, describe_updates
+from solvent.ml.training.differences import Difference, Kind
 
 
 def describe_task(compilation: Compilation) -> None:
@@ -20,12 +21,21 @@ def describe_task(compilation: Compilation) -> None:
     if compilation.unpadded is not None and compilation.compared.is_unpadded:
         _, batches_note = describe_batches(config.arrangement, config.train, skips_padding=True)
     compilation.summary = _summarize(compilation)
-    compilation.difference = _describe_differences(compilation)
+    step_differences = _list_step_differences(compilation)
+    uses_int8 = compilation.padded.train != compilation.captured.train  # int8 may have replaced no matmul
+    compilation.difference = " ".join(filter(None, [describe_difference(config, uses_int8), *step_differences]))
     guesses = list(list_guesses(config, training))
     compilation.assumption = " and ".join(guess.assumption for guess in guesses)
     recording = config.arrangement.recording if config.arrangement else None
+    doubts = [*config.refusals, *list_field_doubts(training, compilation.train)]
+    compilation.refusals += [
+        *doubts,
+        *(Difference(Kind.STEP, text) for text in step_differences),
+        *(Difference(Kind.LOOP, guess.note) for guess in guesses if guess.is_refused),
+    ]
     compilation.notes = [
         batches_note,
+        *(doubt.text for doubt in doubts),
         *find_suspicious_settings(training, compilation.train, recording),
         *(guess.note for guess in guesses),
         compilation.dropped_note,
@@ -44,13 +54,10 @@ def _summarize(compilation: Compilation) -> str:
     return " ".join(filter(None, (compilation.step_note, columns, updates)))
 
 
-def _describe_differences(compilation: Compilation) -> str:
-    uses_int8 = compilation.padded.train != compilation.captured.train  # int8 may have replaced no matmul
-    differences = [
-        describe_difference(compilation.config, uses_int8=uses_int8),
-        describe_replaced_step(compilation.config, compilation.training),
-    ]
+def _list_step_differences(compilation: Compilation) -> list[str]:
+    """Describe what the user's step does in PyTorch, and not in the task."""
+    differences = [describe_replaced_step(compilation.config, compilation.training)]
     if compilation.uses_checkpointing and compilation.has_weights:
         first_batch = compilation.train.take(slice(compilation.batch_size))
         differences.append(describe_checkpointing(compilation.training, first_batch))
-    return " ".join(filter(None, differences))
+    return list(filter(None, differences))

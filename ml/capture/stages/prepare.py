@@ -36,6 +36,7 @@ from solvent.ml.progress import stage
 from solvent.ml.samples.sample_fields import describe_even_split
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.datasets.data import Dataset
+from solvent.ml.training.differences import Difference, Kind
 from solvent.runtime.errors import SolventError
 
 NO_SHARDS = (
@@ -89,10 +90,12 @@ def preparing(config: TrainingConfig, shards: int) -> Iterator[Compilation]:
     loss = trainer.loss if isinstance(trainer, Supervised) else None
     batch_size = -(-config.batch_size // shards)
     padding, batches_note = describe_batches(config.arrangement, config.train)
+    batch_refusals = config.arrangement.refusals if config.arrangement else ()
     if config.arrangement and shards > 1:
         if isinstance(loss, BatchObjective):
             raise TaskFileError(NO_SHARDS)
         batches_note = describe_shards(config.arrangement)
+        batch_refusals = tuple(text for text in batch_refusals if text in batches_note)  # shards have no short batch
         config = replace(config, arrangement=None, given=None)
 
     # Gradients are enabled whatever the script has set, as in Lightning's `fit`.
@@ -110,6 +113,7 @@ def preparing(config: TrainingConfig, shards: int) -> Iterator[Compilation]:
             batches_note=batches_note,
             installed_state=InstalledState(list_step_objects(config)),
         )
+        compilation.refusals += [Difference(Kind.PADDING, text) for text in batch_refusals]
         try:
             yield compilation
         finally:

@@ -37,6 +37,7 @@ from solvent.ml.training.bundle import (
     save_scalar_bounds,
 )
 from solvent.ml.training.column_names import save_column_names
+from solvent.ml.training.differences import Difference, Kind
 from solvent.ml.training.environment import Environment
 from solvent.ml.training.weights.weight_cache import cache_state
 
@@ -56,7 +57,9 @@ def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -
     ]
     with stage("writing the compiled task"):
         model_format, warning = write_model_files(model, config.processor, folder, names, compilation.updated)
-        notes += [warning, describe_unsaved_training(model_format, compilation.updated)]
+        folder_notes = list(filter(None, [warning, describe_unsaved_training(model_format, compilation.updated)]))
+        notes += folder_notes
+        compilation.refusals += [Difference(Kind.FOLDER, note.removeprefix("Warning: ")) for note in folder_notes]
         record = save_format(folder, compilation.record, model_format)
         hyperparameters = describe_hyperparameters(config, compilation.training) if compilation.shards == 1 else {}
         save_hyperparameters(folder, hyperparameters)

@@ -22,6 +22,7 @@ from solvent.ml.samples.recording import Recording
 from solvent.ml.samples.sample_fields import describe_even_split
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.datasets.data import Dataset
+from solvent.ml.training.differences import Difference, Kind
 
 
 def validate_built(built: Any) -> None:
@@ -65,25 +66,28 @@ def find_suspicious_settings(training: Trainable, data: Dataset, recording: Reco
     if not isinstance(training, Training):
         yield from find_unlabelled(samples, [])
         return
-    group = training.optimizer.param_groups[0]
     objective = training.objective
     labels = [argument.field for argument in objective.targets] or [
         argument.field for argument in objective.inputs if argument.parameter in LABELS
     ]
     yield from find_unlabelled(samples, labels, getattr(objective.loss, "ignore_index", IGNORED))
-    if training.rates is None and "initial_lr" in group:
-        yield (
-            "The optimizer has a scheduler that was not passed to Solvent, so the learning rate stays "
-            f"{float(group['lr']):g}."
-        )
+
+
+def list_field_doubts(training: Trainable, data: Dataset) -> Iterator[Difference]:
+    """Yield the ways in which the standard step probably misreads the fields of the data."""
+    if not isinstance(training, Training):
+        return
+    objective = training.objective
     inputs, targets = ([argument.field for argument in some] for some in (objective.inputs, objective.targets))
     if targets and inputs[0] in TARGETS:
-        yield f"Fields are matched by order: {inputs[0]} is the model's input and {targets[0]} is the target."
+        text = f"Fields are matched by order: {inputs[0]} is the model's input and {targets[0]} is the target."
+        yield Difference(Kind.DATA, f"{text} If that is wrong, put the input first.")
     unscaled = {*data.types, *(inputs[:1] if objective.prepare else ())}
     scaled = [name for name in inputs if data.fields[name].dtype == np.uint8 and name not in unscaled]
     whole = [name for name in targets if data.fields[name].dtype == np.uint8]
     if scaled and (whole or any(data.fields[name][:1000].max() < 128 for name in scaled)):  # unlike plain images
-        yield f"uint8 inputs ({', '.join(scaled)}) are divided by 255; int32, floats and targets are not scaled."
+        text = f"uint8 inputs ({', '.join(scaled)}) are divided by 255; int32, floats and targets are not scaled."
+        yield Difference(Kind.DATA, f"{text} To choose the scale yourself, convert the fields to floats.")
 
 
 def describe_dropped(config: TrainingConfig, used: Collection[str]) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence, Sized
 
 import numpy as np
@@ -64,11 +63,6 @@ def describe_updates(config: TrainingConfig) -> str:
 
     samples = len(config.train)
     size = config.batch_size
-    if config.given and config.given.epochs and isinstance(source, DataLoader) and source.batch_size == size:
-        batches_per_epoch = samples // size if source.drop_last else math.ceil(samples / size)
-        loader_updates = math.ceil(config.given.epochs * batches_per_epoch)
-        if loader_updates != config.steps:
-            updates += f" (a loop over the loader has {loader_updates:,})"
     return f"The whole training has {updates}, on full batches of {size:,} from {samples:,} shuffled samples."
 
 

@@ -24,6 +24,7 @@ from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.mode_switches import with_training_weights
 from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import advance_generators
+from solvent.ml.submitter.acceptance import require_accepted
 from solvent.ml.submitter.accounting.task_names import TASK_ID, read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.events import TaskProgress, TaskReplaced
@@ -69,7 +70,7 @@ from solvent.ml.submitter.train_call.user_objects import (
     warn_of_difference,
 )
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.differences import Kind
+from solvent.ml.training.differences import Difference, Kind
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
 from solvent.terminal import print_line
@@ -165,8 +166,13 @@ class Call(ABC):
         _, _, optimizer, _ = arguments
         if self.advances and isinstance(optimizer, Optimizer):
             with without_state(optimizer):  # `compile_training` adds the state
-                return UserObjects.of(*arguments, seed=self.seed.value, **settings)
+                return UserObjects.of(*arguments, seed=self.seed.value, advances=True, **settings)
         return UserObjects.of(*arguments, seed=self.seed.value, **settings)
+
+    def report_difference(self, difference: Difference, outcome: str) -> None:
+        """Refuse a difference that shows only in the training, with the call's ``outcome``. Warn if it is accepted."""
+        require_accepted([difference], self.accepted, outcome)
+        warn_of_difference(difference.text)
 
     @abstractmethod
     def find_task_with_weights(self) -> bytes | None:

@@ -13,6 +13,7 @@ from typing import Any
 
 from solvent.interception import TrainArguments
 from solvent.ml.capture.host.frame_stack import with_large_frame_stack
+from solvent.ml.capture.validate.final_probe import describe_final_difference
 from solvent.ml.submitter.acceptance import require_accepted
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.local.run import LocalRun
@@ -28,47 +29,63 @@ from solvent.ml.submitter.train_call.plain_adapter import PlainAdapter
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining, identify_training
 from solvent.ml.submitter.train_call.trainers.trainer_adapter import TrainerAdapter
 from solvent.ml.submitter.train_call.user_objects import UserObjects
+from solvent.ml.training import compiler_version
+from solvent.ml.training.differences import Difference, Kind
+
+NOT_CERTIFIED = (
+    "The model is trained and loaded, but not certified. If you run the script again and allow the difference, it is "
+    "certified, and nothing is paid twice."
+)
 
 
 @with_large_frame_stack
 def run_stages(adapter: Adapter) -> Any:
     """Train the objects of a `PlainAdapter` or a `TrainerAdapter`. Returns and raises as `solvent.train`."""
     call = adapter.call  # `restore` may replace it, but `certify` takes the origin from before the checkpoint
-    with adapter.calling():
-        with adapter.contexts, ExitStack() as until_loaded:
-            until_loaded.enter_context(adapter.keeping_objects())
+    with adapter.calling(), adapter.contexts, ExitStack() as until_loaded:
+        until_loaded.enter_context(adapter.keeping_objects())
 
-            # 1. Restore a trainer's checkpoint. If the run that wrote it continues, no other is needed.
-            restored = adapter.restore()
-            if isinstance(restored, Completed):
-                until_loaded.close()
-                call.certify()
-                return restored.result
-
-            if isinstance(restored, Resumed):
-                run, objects = restored
-            else:
-                with adapter.reading_data():
-                    # 2 to 4. Describe, compile and identify, and price.
-                    run, objects = _open_locally(adapter, call) if isinstance(call, LocalCall) else _open_paid(adapter)
-            if isinstance(adapter.call, TrainingCall):
-                adapter.call.warn_of_replaced_seed()
-
-            # 5. Run and load: once, or for each part that a trainer asks for. Only this stage pays. A task's id and
-            # fingerprint are on disk before it is sent, so after a crash stage 4 finds it and submits no other.
-            result = adapter.run_and_load(run, objects)
+        # 1. Restore a trainer's checkpoint. If the run that wrote it continues, no other is needed.
+        restored = adapter.restore()
+        if isinstance(restored, Completed):
             until_loaded.close()
-
-            # 6. Finish. If the call advances, the next one with this model trains further.
-            call.finish()
-            adapter.finish(run, objects)
-
-            # 7. Certify. This costs nothing, so it can be repeated if it fails.
             call.certify()
+            return restored.result
 
-        # 8. Probe again. A term of the loss that was 0 at the start may count padding or filler rows by now.
-        objects.warn_of_final_difference()
+        if isinstance(restored, Resumed):
+            run, objects = restored
+        else:
+            with adapter.reading_data():
+                # 2 to 4. Describe, compile and identify, and price.
+                run, objects = _open_locally(adapter, call) if isinstance(call, LocalCall) else _open_paid(adapter)
+        adapter.call.accepted |= _list_settled(run)
+        if isinstance(adapter.call, TrainingCall):
+            adapter.call.warn_of_replaced_seed()
+
+        # 5. Run and load: once, or for each part that a trainer asks for. Only this stage pays. A task's id and
+        # fingerprint are on disk before it is sent, so after a crash stage 4 finds it and submits no other.
+        result = adapter.run_and_load(run, objects)
+        until_loaded.close()
+
+        # 6. Finish. If the call advances, the next one with this model trains further.
+        call.finish()
+        adapter.finish(run, objects)
+
+        # 7. Probe again. A term of the loss that was 0 at the start may count padding or filler rows by now.
+        if text := describe_final_difference(objects.config):
+            adapter.call.report_difference(Difference(Kind.PADDING, text), NOT_CERTIFIED)
+
+        # 8. Certify. This costs nothing, so it can be repeated if it fails.
+        call.certify()
     return result
+
+
+def _list_settled(run: Run | LocalRun) -> set[Kind]:
+    """Return the kinds that no later stage refuses: those that a run began with; all if another release paid for it."""
+    if isinstance(run, Run) and run.journal.compiler_version != compiler_version.CURRENT:
+        return set(Kind)
+    bundle = run.builder.bundle if isinstance(run, Run) else run.bundle
+    return {difference.kind for difference in bundle.refusals}
 
 
 def build_adapter(

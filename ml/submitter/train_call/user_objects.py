@@ -26,7 +26,6 @@ from solvent.ml.capture.user_step.objective import TARGETS, Objective, find_logi
 from solvent.ml.capture.user_step.operation_digest import bytes_of
 from solvent.ml.capture.user_step.wrappers import FoundWrappers, disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
-from solvent.ml.capture.validate.final_probe import describe_final_difference
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
 from solvent.ml.training.agreement import describe_training
@@ -96,11 +95,6 @@ class UserObjects:
         """Do as `compile`, without comparing the training with PyTorch."""
         with stage("compiling"):
             return compile_task(replace(self.config, compare=False), folder, caches_weights=True)
-
-    def warn_of_final_difference(self) -> None:
-        """Warn if the stored batches change the gradient at the weights that the model has now."""
-        if difference := describe_final_difference(self.config):
-            warn_of_difference(difference)
 
     def build_training(self, data: Dataset) -> Training:
         """Return the model, the optimizer, and the objective that hands them a batch of ``data``."""

@@ -135,8 +135,8 @@ class LibraryLoop(Library):
     def __init__(self, model: nn.Module) -> None:
         self.model = model
         self.label = type(model).__name__
-        self.warn_of_difference: Callable[[str], None] = warn_user
-        """Is told why the replay may not be the library's own training."""
+        self.report_difference: Callable[[str], None] = warn_user
+        """Is told why the replay may not be the library's own training. It may raise."""
         self._updates = 0
         """The number of updates that the running loop has made."""
         self._reads: set[int] = set()
@@ -263,9 +263,7 @@ class LibraryLoop(Library):
         """Run the loop once. The guards know this method's frame by its name, which is `callers.ENTRY`."""
         self._updates = 0
         self._latest_loss = 1.0
-        self._hooks = HookGuard(
-            self._guard, self._wrappers, self._streams, self._count_updates, self.warn_of_difference
-        )
+        self._hooks = HookGuard(self._guard, self._wrappers, self._streams, self._count_updates, self.report_difference)
         self._after_update = after_update
         with ExitStack() as stack:
             # A GPU's backward pass would run on a thread without the frames and context that the guards read.

@@ -40,9 +40,10 @@ from solvent.ml.submitter.train_call.trainers.rollback import resetting_optimize
 from solvent.ml.submitter.train_call.trainers.trainer_checkpoints import InterruptedRuns, Position
 from solvent.ml.submitter.train_call.trainers.unsettled_parts import UnsettledParts, settle_checkpoints
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
-from solvent.ml.submitter.train_call.user_objects import UserObjects, warn_of_difference
+from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.metric_log import MetricTable
+from solvent.ml.training.differences import Difference, Kind
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -63,6 +64,7 @@ NEW_RUN = (
     "No saved run of this script has the checkpoint's state, so a new run starts from it. Its digest will not be that "
     "of an uninterrupted run."
 )
+STOPPED = "The call has stopped at a hook. If you repeat it, no task is paid twice."
 PAID = """\
 The run {name!r} has paid for {paid:,} of {updates:,} updates, without any change that a hook makes. The model is \
 reset to the start of the call.
@@ -81,7 +83,7 @@ class TrainerAdapter(Adapter):
         """Raise `InvalidRequest` if one of the ``settings`` is the library's to decide."""
         super().__init__(call, default_name=loop.label)
         self._loop = loop
-        loop.warn_of_difference = warn_of_difference
+        loop.report_difference = lambda text: self.call.report_difference(Difference(Kind.CALLBACK, text), STOPPED)
         self._resumed_at: Position | None = None
         self._settings = {name: value for name, value in settings.items() if value is not None}
         for name in self._settings:

@@ -1,7 +1,7 @@
 """Finding comparisons of an unknown value, also once it has become a plain NaN, as by ``float()`` or ``numpy.mean``.
 
 Such a comparison is false, so the code would never decide what it might decide in the library's own loop. A step or a
-wrapper is refused for that, and so is a hook that can stop the training. Any other hook gets a warning.
+wrapper is refused for that, and so is a hook that can stop the training. Any other hook is reported to the call.
 
 Python does not report comparisons of floats. So the code is traced, and the operands are found in its source: the
 variables that they name, and the results of the Python functions that they call.
@@ -38,7 +38,7 @@ HOOK_ENTRY = "surrounding.<locals>.call"
 """The function that calls a guarded hook."""
 IS_FALSE = (
     "{hook} ({place}) compares a value that only the task has, such as entropy. That comparison is always false "
-    "here. If it would have changed the training, the result differs from PyTorch's."
+    "here, so the hook may not act as it does in the library's own loop. Compute the value in the evaluation."
 )
 
 

@@ -22,7 +22,7 @@ class HookGuard:
     """Surrounds the hooks of one run of the loop. Mutable.
 
     :param count_updates: returns how many updates the run has made.
-    :param warn: is told why the replay may not be the library's own training.
+    :param warn: is told why the replay may not be the library's own training. It may raise.
     """
 
     def __init__(

@@ -660,6 +660,8 @@ def _build_trainer(library: Any, steps: int | None, epochs: float | None) -> Any
     has_one_length = (steps is None) != (epochs is None)
     if not has_one_length or (epochs or 0) % 1:
         raise UnsupportedTrainer("a LightningModule without a Trainer needs either steps or whole epochs")
+    if (length := steps or epochs or 0) <= 0:
+        raise UnsupportedTrainer(f"`steps` or `epochs` must be positive, got {length}")
     with _silencing(library):
         return library.Trainer(
             max_steps=steps or -1,
