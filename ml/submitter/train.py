@@ -161,7 +161,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param data: arrays, tensors, a data frame, a ``Dataset`` or ``DataLoader``, a path, or a pair (train, test).
     :param steps: optimizer steps; 1000 unless ``epochs`` is given.
     :param batch_size: by default the loader's, or 64.
-    :param scheduler: from ``torch.optim.lr_scheduler``; stepped after every step, unless ``schedule_interval="epoch"``.
+    :param scheduler: from ``torch.optim.lr_scheduler``; ``schedule_interval`` is ``"step"`` or ``"epoch"``.
     :param validation: held-out samples that score the model, in any form that ``data`` may have.
     :param metrics: functions of (outputs, targets) by name, evaluated on the held-out samples at the end.
     :param budget: the most that the whole call may take from the account, in SOLV: tasks, transaction fees and holders'

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import warnings
 from collections.abc import Callable
 from typing import Any
 
@@ -39,14 +38,12 @@ def train_with_trainer() -> None:
     solvent.train(Trainer(nn.Linear(2, 2), arguments, train_dataset=[{"input": [0.0, 1.0]}] * 8), local=True)
 
 
-def observe(call: Callable[[], object]) -> dict[str, str]:
-    refusal = ""
-    with warnings.catch_warnings(record=True, action="always") as caught:
-        try:
-            call()
-        except SolventError as error:
-            refusal = str(error)
-    return {"refusal": refusal, "warnings": " ".join(str(warning.message) for warning in caught or ())}
+def observe(call: Callable[[], object]) -> str:
+    try:
+        call()
+    except SolventError as error:
+        return str(error)
+    return ""
 
 
 if __name__ == "__main__":

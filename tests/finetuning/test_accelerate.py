@@ -59,7 +59,7 @@ def test_each_call_trains_the_next_epoch_of_accelerates_loop(notebook: Notebook)
     with pytest.raises(BudgetExceeded):  # it reads the loader, which must not count as an epoch
         solvent.train(*objects, epochs=2, scheduler=scheduler, **notebook.terms | {"budget": 1e-9})
     for _ in range(2):
-        solvent.train(*objects, epochs=1, scheduler=scheduler, advance=True, **notebook.terms)
+        solvent.train(*objects, epochs=1, scheduler=scheduler, schedule_interval="step", advance=True, **notebook.terms)
     trained = model.state_dict(), optimizer.state_dict()["state"], scheduler.get_last_lr()
     torch.testing.assert_close(trained, expected, rtol=1e-3, atol=1e-5)
 

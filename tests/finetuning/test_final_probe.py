@@ -12,7 +12,7 @@ from torch.utils.data import DataLoader
 from transformers import Trainer, TrainingArguments
 
 import solvent
-from solvent.ml.submitter.errors import TrainingDiffers
+from solvent.ml.submitter.errors import KnownDifference
 from tests.support.notebook import Notebook
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
@@ -48,8 +48,8 @@ class Lit(lightning.LightningModule):
 
 
 @pytest.mark.parametrize("library", ["transformers", "lightning"])
-def test_a_late_penalty_on_filler_rows_is_warned_of(library: str, notebook: Notebook, tmp_path: Path) -> None:
-    with pytest.warns(TrainingDiffers, match=r"fill short batches: at the final weights, .* by up to [\d.]+%"):  # noqa: PT031
+def test_a_late_penalty_on_filler_rows_is_refused(library: str, notebook: Notebook, tmp_path: Path) -> None:
+    with pytest.raises(KnownDifference, match=r"fill short batches: at the final weights, .* by up to [\d.]+%"):  # noqa: PT012
         if library == "lightning":
             solvent.train(Lit(), DataLoader(ROWS, 8), epochs=12, **notebook.terms)
         else:

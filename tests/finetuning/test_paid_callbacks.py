@@ -28,7 +28,7 @@ from solvent.cli.ports import reserve_port
 from solvent.cli.task.result import result
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.submitter import Request
-from solvent.ml.submitter.errors import NoResult, TrainingDiffers
+from solvent.ml.submitter.errors import KnownDifference, NoResult, TrainingDiffers
 from solvent.ml.submitter.outputs import checkpoints
 from solvent.ml.submitter.train_call.trainers import division
 from solvent.ml.workers.solver import Solver
@@ -243,7 +243,7 @@ def test_a_tolerant_task_has_no_weights_to_replay(notebook: Notebook, tmp_path: 
 
 
 @pytest.mark.thorough
-def test_a_comparison_of_an_unavailable_gradient_norm_warns_that_the_training_may_differ(
+def test_a_comparison_of_an_unavailable_gradient_norm_stops_the_call_until_it_is_accepted(
     notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def slow_down(*_: Any, logs: dict[str, float], optimizer: Any, **__: Any) -> None:
@@ -251,8 +251,13 @@ def test_a_comparison_of_an_unavailable_gradient_norm_warns_that_the_training_ma
             optimizer.param_groups[0]["lr"] /= 2
 
     monkeypatch.setattr(Solver, "_upload_metrics", lambda *_: None)  # as one of an earlier release
-    with pytest.warns(TrainingDiffers, match=r"^Own\.on_log .* differs from PyTorch's"):
-        solvent.train(make(tmp_path, make_callback(TrainerCallback, on_log=slow_down)), **notebook.terms)
+    callback = make_callback(TrainerCallback, on_log=slow_down)
+    with pytest.raises(KnownDifference, match=r'Own\.on_log .* always false.*accept="callback"'):
+        solvent.train(make(tmp_path, callback), **notebook.terms)
+    paid = notebook.tasks.keys()
+    with pytest.warns(TrainingDiffers, match=r"^Own\.on_log .* always false"):
+        solvent.train(make(tmp_path, callback), accept="callback", **notebook.terms)
+    assert notebook.tasks.keys() == paid
 
 
 @pytest.mark.thorough

@@ -25,6 +25,7 @@ from solvent.ml.capture.frontends.trainers.libraries import hugging_face, neftun
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.capture.validate.constant_rng import ConstantRandomNumbers, with_constant_draws
+from solvent.ml.submitter.errors import KnownDifference
 from solvent.ml.submitter.train_call import stages
 from solvent.ml.submitter.train_call.trainers import trainer_adapter
 from solvent.ml.training.bundle import Bundle
@@ -111,7 +112,9 @@ def test_a_base_that_holds_the_second_adapter_is_not_called_checkable(capsys: py
     trainer = build_preferences(adapt_llama, max_steps=1)
     layer = trainer.model.base_model.model.model.layers[0].self_attn.q_proj
     layer.base_layer.weight.data += layer.get_delta_weight("ref")
-    solvent.train(trainer, local=True, certify="model")
+    with pytest.raises(KnownDifference, match="as another model"):
+        solvent.train(trainer, local=True, certify="model")
+    solvent.train(trainer, local=True, certify="model", accept="folder")
     output = " ".join(capsys.readouterr().out.split())
     assert "its certificate. `solvent verify` will not confirm the folder" in output
     assert "Anybody can check" not in output

@@ -21,19 +21,18 @@ pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", 
 
 
 @pytest.mark.thorough
-def test_under_torchrun_only_a_plain_call_of_one_rank_trains() -> None:
+def test_under_torchrun_every_call_is_refused() -> None:
     launcher = [sys.executable, "-m", "torch.distributed.run", "--nproc_per_node", "2", "--master_addr", "127.0.0.1"]
     command = [*launcher, "--master_port", str(reserve_port()), Path(__file__).with_name("several_processes.py")]
     environment = os.environ | {"GLOO_SOCKET_IFNAME": "lo"}
     result = subprocess.run(command, capture_output=True, text=True, env=environment, timeout=400, check=False)
     assert result.returncode == 0, result.stderr
     outcomes = json.loads(result.stdout.splitlines()[-1])
-    assert "set gradient_accumulation_steps=6 instead of 3, which keeps 24 rows" in outcomes["trainer"]["refusal"]
+    assert "set gradient_accumulation_steps=6 instead of 3, which keeps 24 rows" in outcomes["trainer"]
     for name in ("accelerate", "ddp"):
-        assert "start it with `python`" in outcomes[name]["refusal"]
-        assert "set batch_size=8 instead of 4" in outcomes[name]["refusal"]
-    assert not outcomes["alone"]["refusal"]
-    assert "This script runs in 2 processes" in outcomes["alone"]["warnings"]
+        assert "start it with `python`" in outcomes[name]
+        assert "set batch_size=8 instead of 4" in outcomes[name]
+    assert "This script runs in 2 processes" in outcomes["alone"]
 
 
 def test_several_gpus_are_refused_with_the_batch_of_all(monkeypatch: pytest.MonkeyPatch) -> None:

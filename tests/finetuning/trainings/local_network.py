@@ -28,6 +28,7 @@ from solvent.ml.submitter.train_call import budget_check, plain_adapter, stages
 from solvent.ml.submitter.train_call.trainers import trainer_adapter
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.metric_log import select_reports
+from solvent.ml.training.differences import Kind
 from solvent.ml.training.local import run_locally
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import SolventError
@@ -107,7 +108,7 @@ def _call_train(recipe: Recipe, calls: list[Call], *arguments: Any, **options: A
         table = SimpleNamespace(read=network.reports.get)
         stack.enter_context(mock.patch.object(trainer_adapter, "fetch_metrics", return_value=table))
         try:
-            solvent.train(*arguments, **options, account=_Account(), budget=1)
+            solvent.train(*arguments, **options, account=_Account(), budget=1, accept=Kind)
         finally:
             if call.has_paid:
                 call.after = output.getvalue().removeprefix(call.before)

@@ -9,14 +9,17 @@ from typing import Any
 import pytest
 import torch
 from torch import nn, optim
+from torch.optim import lr_scheduler as schedules
 from torch.utils.checkpoint import checkpoint
 from torch.utils.data import DataLoader, TensorDataset
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.task_file import from_settings
+from solvent.ml.capture.stages.prepare import bind_step, preparing
 from solvent.ml.capture.user_step.eager import has_replaced_step
 from solvent.ml.capture.validate.comparison import DifferentTraining
+from solvent.ml.capture.validate.guesses import list_guesses
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import Bundle
@@ -46,6 +49,39 @@ def test_a_note_says_when_the_scheduler_steps_unless_the_user_has(interval: str 
     assert ("steps ExponentialLR after every batch" in note) == (interval is None)
     assert "eval()" not in note
     assert (scheduler.last_epoch, optimizer.param_groups[0]["lr"]) == (0, 0.01)
+
+
+def warm_up_then_cosine(optimizer: optim.Optimizer, length: int) -> Any:
+    stages = [schedules.LinearLR(optimizer, total_iters=5), schedules.CosineAnnealingLR(optimizer, length - 5)]
+    return schedules.SequentialLR(optimizer, stages, [5])
+
+
+@pytest.mark.parametrize(
+    ("make", "is_refused"),
+    [
+        (lambda optimizer: schedules.ExponentialLR(optimizer, 0.9), True),
+        (lambda optimizer: schedules.StepLR(optimizer, 7), True),
+        (lambda optimizer: schedules.CosineAnnealingLR(optimizer, 200), True),
+        (lambda optimizer: schedules.LambdaLR(optimizer, lambda epoch: 0.95**epoch), True),
+        (lambda optimizer: warm_up_then_cosine(optimizer, 90), True),
+        (lambda optimizer: warm_up_then_cosine(optimizer, 20), False),
+        (lambda optimizer: schedules.CosineAnnealingLR(optimizer, 20), False),
+        (lambda optimizer: schedules.LambdaLR(optimizer, lambda step: 1 - step / 20), False),
+        (lambda optimizer: schedules.OneCycleLR(optimizer, 0.1, total_steps=50), False),
+        (lambda optimizer: schedules.StepLR(optimizer, 30), False),
+    ],
+)
+def test_a_scheduler_needs_its_interval_unless_that_is_evident(make: Any, is_refused: bool) -> None:
+    model, optimizer = build()
+    config = from_objects(model, nn.MSELoss(), optimizer, (X, X), steps=20, scheduler=make(optimizer))
+    with preparing(config, shards=1) as compilation:
+        bind_step(compilation)
+        assert [guess.is_refused for guess in list_guesses(config, compilation.training)] == [is_refused]
+
+
+def test_a_model_in_eval_needs_no_word_without_batch_norm(tmp_path: Path) -> None:
+    model = nn.Sequential(nn.Dropout(), nn.Linear(4, 4)).eval()
+    assert not compile_loop(model, optim.SGD(model.parameters()), tmp_path, compare=False).refusals
 
 
 def test_a_note_says_that_a_model_is_switched_out_of_eval(tmp_path: Path) -> None:
@@ -121,6 +157,7 @@ def test_a_guess_says_which_gradients_are_clipped_if_others_exist(tmp_path: Path
     bundle = compile_loop(model, optimizer, tmp_path / "some", clip_norm=1.0, compare=False)
     assert bundle.assumption == "clips only the optimizer's parameters"
     assert "such as 0.weight" in bundle.comparison_note
+    assert [kind for kind, _ in bundle.refusals] == ["loop"]
     model[0].requires_grad_(False)
     assert not compile_loop(model, optimizer, tmp_path / "all", clip_norm=1.0, compare=False).assumption
 
@@ -160,8 +197,9 @@ def test_checkpointing_is_a_difference_only_where_it_changes_pytorchs_result(
             return x
 
     model = Net(nn.Linear(4, 4), nn.BatchNorm1d(4), nn.Linear(4, 4))
-    difference = compile_loop(model, optim.SGD(model.parameters()), tmp_path, compare=False).difference
-    assert words in difference if words else not difference
+    bundle = compile_loop(model, optim.SGD(model.parameters()), tmp_path, compare=False)
+    assert words in bundle.difference
+    assert (bool(bundle.difference), bundle.refusals) == (bool(words), [("step", bundle.difference)] * bool(words))
 
 
 def test_a_parameter_that_is_listed_twice_is_named(tmp_path: Path) -> None:

@@ -234,21 +234,17 @@ def test_batch_norm_without_running_statistics_may_see_each_row_twice() -> None:
     assert (arranged.difference, arranged.notes) == ("", ())
 
 
-@pytest.mark.parametrize(("drop_last", "of_call", "of_file", "of_loop"), [(True, 11, 8, 8), (False, 11, 8, 12)])
-def test_epochs_of_a_shuffling_loader_that_give_another_number_of_updates_are_named(
-    drop_last: bool, of_call: int, of_file: int, of_loop: int
-) -> None:
+@pytest.mark.parametrize(("drop_last", "updates"), [(True, 8), (False, 12)])
+def test_epochs_of_a_shuffling_loader_have_the_updates_of_its_loop(drop_last: bool, updates: int) -> None:
     model = build_linear()
     parts = (model, cross_entropy, torch.optim.SGD(model.parameters(), 0.1))
     loader = DataLoader(TensorDataset(X, Y), 8, shuffle=True, drop_last=drop_last)
-    for config, steps in (
-        (from_objects(*parts, loader, epochs=4), of_call),
-        (from_settings({"DATA": loader, "EPOCHS": 4, "build": lambda: parts}, Path()), of_file),
-        (from_objects(*parts, loader, steps=of_loop), of_loop),
+    for config in (
+        from_objects(*parts, loader, epochs=4),
+        from_settings({"DATA": loader, "EPOCHS": 4, "build": lambda: parts}, Path()),
     ):
-        assert config.steps == steps
-        other_count = "" if steps == of_loop else f" (a loop over the loader has {of_loop})"
-        assert f"has {steps} updates{other_count}, on" in describe_updates(config)
+        assert (config.steps, len(config.train)) == (4 * len(loader), len(X))
+        assert f"has {updates} updates, on" in describe_updates(config)
 
 
 def test_a_buffer_that_filling_may_change_is_named() -> None:
@@ -256,6 +252,7 @@ def test_a_buffer_that_filling_may_change_is_named() -> None:
     arranged = describe_rows(model, lambda logits, labels: (logits[:, 0] - labels).pow(2).mean()).arrangement
     assert arranged.inexact == {2, 5}
     assert "the buffer weight_" in arranged.notes[0]
+    assert not arranged.refusals
 
 
 def test_borrowed_rows_have_no_labels_if_the_batch_has_its_own_count_of_them() -> None:

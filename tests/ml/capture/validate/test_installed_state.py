@@ -1,4 +1,4 @@
-"""State that changes a later step is refused beside the script, and gives a warning in an installed package."""
+"""State that changes a later step is refused beside the script, and is a known difference in an installed package."""
 
 from __future__ import annotations
 
@@ -73,17 +73,17 @@ def compile_with(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Co
         ("return 0.1 if self.generator.random() < 0.001 else 1.0", "random numbers"),
     ],
 )
-def test_installed_state_gives_a_warning_and_no_agreement(body: str, cause: str, compile_with: Compile) -> None:
+def test_installed_state_is_a_known_difference_without_agreement(body: str, cause: str, compile_with: Compile) -> None:
     bundle = compile_with(body)
-    assert "Warning: " in bundle.comparison_note
+    assert [kind for kind, _ in bundle.refusals] == ["step"]
     assert cause in bundle.comparison_note
     assert bundle.compared_steps == 0
 
 
 @pytest.mark.parametrize("body", ["self.steps += 1; return 0.5", "return self.cache.setdefault('scale', 0.5)"])
-def test_a_count_or_a_cache_that_changes_no_step_gives_no_warning(body: str, compile_with: Compile) -> None:
+def test_a_count_or_a_cache_that_changes_no_step_is_no_difference(body: str, compile_with: Compile) -> None:
     bundle = compile_with(body)
-    assert "Warning" not in bundle.comparison_note
+    assert not bundle.refusals
     assert bundle.compared_steps > 0
 
 

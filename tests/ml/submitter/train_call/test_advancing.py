@@ -295,7 +295,8 @@ def test_every_call_announces_a_known_difference(notebook: Notebook, capsys: pyt
     model = nn.Sequential(nn.BatchNorm1d(4), nn.Linear(4, 2))
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1, momentum=0.9)
     loader = DataLoader(TensorDataset(torch.randn(21, 4), torch.arange(21) % 2), 8)
+    more = {"epochs": 1, "advance": True, "accept": "padding"} | notebook.terms
     for _ in range(3):
         with pytest.warns(TrainingDiffers):
-            solvent.train(model, nn.CrossEntropyLoss(), optimizer, loader, epochs=1, advance=True, **notebook.terms)
+            solvent.train(model, nn.CrossEntropyLoss(), optimizer, loader, **more)
         assert "".join(capsys.readouterr()).count("differs from PyTorch's in 1 of 3 updates") == 1

@@ -78,7 +78,8 @@ def submit(payer: Submitter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         model = Net(given.between)
         given.edit(model)
         optimizer = given.optimizer(model.parameters())
-        usual = {"steps": 6, "scheduler": optim.lr_scheduler.ExponentialLR(optimizer, given.gamma), "compare": False}
+        scheduler = optim.lr_scheduler.ExponentialLR(optimizer, given.gamma)
+        usual = {"steps": 6, "scheduler": scheduler, "schedule_interval": "step", "compare": False}
         with pytest.raises(Followed) as followed:
             solvent.train(model, given.loss, optimizer, (given.x, Y), budget=5, account=payer, **usual | keywords)
         return followed.value.args[0]

@@ -80,7 +80,8 @@ class Script:
 
     def train(self, **terms: Any) -> None:
         objects = (self.model, nn.CrossEntropyLoss(), self.optimizer, (X, Y))
-        solvent.train(*objects, steps=2, batch_size=8, scheduler=self.scheduler, advance=True, **terms)
+        schedule = {"scheduler": self.scheduler, "schedule_interval": "step"}
+        solvent.train(*objects, steps=2, batch_size=8, advance=True, **schedule, **terms)
 
 
 @pytest.fixture
