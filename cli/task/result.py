@@ -6,7 +6,6 @@ import sys
 from contextlib import nullcontext, redirect_stdout
 from dataclasses import replace
 from pathlib import Path
-from shlex import quote
 from typing import Any
 
 import click
@@ -86,7 +85,6 @@ def result(
             options["include_data"],
         )
         audited = is_audited(client, name)
-        genesis = client.genesis_hash()
     if folder:
         out = find_weights_file(folder)
         explanation = explain_unfixed_files(folder)
@@ -107,10 +105,9 @@ def result(
         return
     say(f"Wrote {fetched.tensors} tensors to {out}; the state matches the root that the chain settled.")
     if folder:
-        from solvent.ml.training.saved_models.suggestion import explain_doubt  # it needs NumPy, and --help does not
+        from solvent.ml.training.saved_models.suggestion import explain_doubt, suggest_verification  # --help needs no NumPy
 
-        command = f"solvent verify {quote(str(folder))} --genesis 0x{genesis.hex()}"
-        explain(explain_doubt(folder) or f"Anybody can check it: {command}")
+        explain(explain_doubt(folder) or f"Anybody can check it: {suggest_verification(folder)}")
     if not audited:
         say("No verifier audited the training, and nobody refuted it. Test the model before you use it.")
     if fetched.accuracy is not None:

@@ -101,6 +101,8 @@ def test_results_of_workers_that_the_publisher_chose_are_its_word(notebook: Note
     request = replace(notebook.terms["request"], readers=tuple(to_ss58(account(name)) for name in (SOLVER, VERIFIER)))
     run_tasks(make_model(notebook, certify="public"), "choice", count=2)
     run_tasks(make_model(notebook, certify="public", request=request), "rolling", count=2)
+    with pytest.raises(InvalidCertificate, match="--accept unaudited"):
+        SolventLM.from_folder("public", notebook.site.genesis, accept=["development"])
     reader = SolventLM.from_folder("public", notebook.site.genesis, accept=ACCEPTED, max_length=MAX_LENGTH)
     with pytest.warns(UserWarning, match="chose the workers of this private task"):
         run_tasks(reader, "rolling", count=2)
@@ -112,7 +114,7 @@ def test_the_folder_of_a_false_program_confirms_nothing(notebook: Notebook) -> N
         run_tasks(make_model(notebook, certify="model"), "rolling")
     for spot_check, cause in ((None, "ran another program"), (99, "differs from PyTorch")):
         reader = SolventLM.from_folder(
-            Path("model"), notebook.site.genesis, spot_check=spot_check, max_length=MAX_LENGTH
+            Path("model"), notebook.site.genesis, spot_check=spot_check, accept=ACCEPTED, max_length=MAX_LENGTH
         )
         with pytest.raises(InvalidCertificate, match=cause):
             run_tasks(reader, "rolling")

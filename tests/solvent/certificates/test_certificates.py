@@ -51,9 +51,9 @@ def test_a_certificate_shows_who_replayed_which_segments_with_what_stake(dev: Se
     assert last.checkpoints == proofs.PROOFS.get(state, dev.task).checkpoints
     assert read_tasks(dev.original)[0]["lacks"] == []
     assert np.array_equal(parse_tensors((dev.original / MODEL_FILE).read_bytes())["w"], dev.site.ends[dev.task]["w"])
-    [warning], card = verified.findings.warnings, (dev.original / CARD_FILE).read_text()
-    assert "proves nothing about independence" in warning
-    assert all(line in card for line in (warning, "3 of 5 segments", "the 2 segments that no verifier replayed"))
+    [objection], card = verified.findings.accepted, (dev.original / CARD_FILE).read_text()
+    assert (objection.name, verified.findings.warnings) == ("development", [])
+    assert all(line in card for line in (objection.reason, "3 of 5 segments", "the 2 segments that no verifier replayed"))
 
 
 @pytest.mark.extended
@@ -69,7 +69,7 @@ def test_a_lineage_leads_through_continued_tasks_and_merges(dev: Settled, tmp_pa
     verified = verify_accepting(dev.site.certify(third, tmp_path / "model"), dev.site.genesis)
     assert list(verified.certified.lineage) == [third, second, dev.task]
     assert "3 tasks, all settled: 1 continued another task, and 1 started" in " ".join(verified.findings.established)
-    assert len(verified.findings.warnings) == 1
+    assert not verified.findings.warnings
     evidence = read_evidence(tmp_path / "model")
     write_evidence(tmp_path / "model", replace(evidence, entries=evidence.entries[:-1]))
     with pytest.raises(InvalidCertificate, match="no proof of storage key"):
@@ -139,7 +139,7 @@ def test_a_pruned_record_comes_from_the_settling_block_and_must_match_its_hash(t
     assert SETTLEMENTS.get(site.market.state, name) is None
     folder = site.certify(name, tmp_path / "archive", has_bundle=False)
     assert read_tasks(folder) == read_tasks(tmp_path / "fresh")
-    assert len(verify_accepting(tmp_path / "fresh", client=site.client, now=0).findings.warnings) == 1
+    assert not verify_accepting(tmp_path / "fresh", client=site.client, now=0).findings.warnings
     evidence = read_evidence(folder)
     [copy] = evidence.archived
     for forged in (
@@ -160,15 +160,14 @@ def test_a_pruned_record_comes_from_the_settling_block_and_must_match_its_hash(t
     assert read_tasks(tmp_path / "pruned")[0]["lacks"] == ["stakes", "replays", "checkpoints", "programs"]
 
 
-def test_a_network_with_a_publicly_known_validator_key_gets_a_warning(network: Settled) -> None:
-    def warns() -> bool:
-        warnings = verify_accepting(network.original, network.site.genesis).findings.warnings
-        return any("publicly known keys" in line for line in warnings)
+def test_a_network_with_a_publicly_known_validator_key_counts_as_a_development_chain(network: Settled) -> None:
+    def list_accepted() -> list[str]:
+        return verify_accepting(network.original, network.site.genesis).accepted
 
-    assert not warns()
+    assert "development" not in list_accepted()
     founders = verify_entries((evidence := read_evidence(network.original)).genesis, [evidence.founders])
     with mock.patch.object(known_keys, "public_key", return_value=session.MEMBERS.get(founders)[0].key):
-        assert warns()
+        assert "development" in list_accepted()
     assert known_keys.KNOWN_VALIDATORS == KNOWN_VALIDATORS
     assert known_keys.has_known_keys(build_genesis(local_genesis()))
 
@@ -179,19 +178,18 @@ def test_a_proof_leads_from_a_trusted_block_through_every_validator_set(network:
     assert len(blocks) >= 2
     assert (chain.validators, chain.is_development) == (3, False)
 
-    def warns(age: float, **trusted: bytes) -> bool:
-        warnings = verify_accepting(folder, now=chain.time + age, **trusted).findings.warnings
-        return any("longer than the unbonding period" in line for line in warnings)
+    def is_old(age: float, **trusted: bytes) -> bool:
+        return "old-block" in verify_accepting(folder, now=chain.time + age, **trusted).accepted
 
     change = header_hash(blocks[0].header)
-    assert not warns(0, checkpoint=change)
+    assert not is_old(0, checkpoint=change)
     assert (
         "former validators could forge that"
         in verify_accepting(folder, None, change, now=chain.time).findings.assumed[1]
     )
-    assert warns(chain.slashable + 1, checkpoint=change)
-    assert warns(chain.slashable + 1, genesis=genesis)
-    assert not warns(chain.slashable + 1, checkpoint=chain.block)
+    assert is_old(chain.slashable + 1, checkpoint=change)
+    assert is_old(chain.slashable + 1, genesis=genesis)
+    assert not is_old(chain.slashable + 1, checkpoint=chain.block)
     with pytest.raises(InvalidCertificate, match="does not contain the checkpoint"):
         verify_accepting(folder, checkpoint=bytes(32))
     with pytest.raises(InvalidCertificate, match="anybody can start a chain"):

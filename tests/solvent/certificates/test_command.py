@@ -61,7 +61,7 @@ def test_the_first_screen_has_each_claim_and_the_command_that_checks_more(dev: S
     folder = dev.site.certify(dev.site.settle(PLAN._replace(salt=2010), WEIGHTS), tmp_path / "model")
     arguments = [str(folder), "--genesis", "0x" + dev.site.genesis.hex(), *ACCEPTING]
     first, *lines = CliRunner().invoke(command, arguments).stdout.splitlines()
-    assert first == f"Verified {folder}"
+    assert first.startswith(f"Verified {folder}: the chain that you named settled these weights;")
     assert [re.split(r"\s{2,}", line.strip())[:2] for line in lines[1:4]] == [
         ["weights", "the chain proves it"],
         ["training", "the publisher says so"],
@@ -162,7 +162,7 @@ def test_a_replay_runs_through_the_parts_of_a_training(dev: Settled, tmp_path: P
     assert list_standings(whole)["training"] == "publisher"
     assert [any("solver" in line for line in found["assumed"]) for found in (some, whole)] == [True, False]
     repeated = verify(dev.site, folder, "--task", dev.site.compile(dev.task, tmp_path / "first").folder)
-    assert "Of the schedule's 8 steps, the training ran 0 to 8, 0 to 8." in repeated["warnings"]
+    assert "Of the schedule's 8 steps, the training ran 0 to 8, 0 to 8." in repeated["error"]
 
 
 @pytest.mark.extended

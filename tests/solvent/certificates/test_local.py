@@ -199,7 +199,7 @@ def test_a_tolerant_task_is_not_confirmed_without_its_chain(dev: Settled, tmp_pa
     task_id = dev.site.settle(PLAN._replace(salt=3901, mode="tolerant"))
     folder = certify_with_inputs(dev.site, task_id, task_id, tmp_path / "model")
     assert read_verdict(folder, "--replay", "all")["verdict"] == "unconfirmed"
-    assert suggest_verification(folder).endswith(f"--genesis 0x{dev.site.genesis.hex()}")
+    assert suggest_verification(folder).endswith(f"--genesis 0x{dev.site.genesis.hex()} --accept development")
 
 
 def test_a_chains_certificate_fails_without_its_evidence_and_has_no_standing_as_a_local_one(

@@ -98,7 +98,7 @@ def test_a_model_and_its_score_skip_eras_and_verify_offline(old: OldNetwork) -> 
     for path in ("certificate.json", score.path):
         assert json.loads((old.folder / path).read_bytes())["predicateType"].endswith("-certificate:v3")
     assert [is_skip(block.justification) for block in read_evidence(old.folder).blocks] == [False, True, False]
-    assert any("The proof starts 23." in warning for warning in verified.findings.warnings)
+    assert any("The proof starts 23." in objection.reason for objection in verified.findings.accepted)
 
 
 @pytest.mark.extended
@@ -128,7 +128,7 @@ def test_a_checkpoint_outlives_its_state(old: OldNetwork, number: int | None, is
     checkpoint = old.site.ledger.hash_at(number) if number else None
     verified = verify_accepting(old.folder, checkpoint=checkpoint, client=old.site.client, now=old.now)
     assert len(verified.scores) == 1
-    assert any(warning.startswith("The checkpoint is") for warning in verified.findings.warnings) == is_old
+    assert ("old-block" in verified.accepted) == is_old
 
 
 @pytest.mark.extended

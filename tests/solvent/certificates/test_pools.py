@@ -62,15 +62,17 @@ def test_a_wide_pool_is_stated_without_a_warning(dev: Settled) -> None:
     assert read_statement(dev.original)["predicateType"] == POOL_PREDICATE_TYPE
 
 
-def test_a_narrow_pool_of_an_ancestor_is_warned_of_with_its_terms(narrow: Settled) -> None:
-    arguments = [str(narrow.original), "--genesis", "0x" + narrow.site.genesis.hex(), *ACCEPTING, "--json"]
+def test_a_narrow_pool_of_an_ancestor_is_not_confirmed_and_its_terms_are_shown(narrow: Settled) -> None:
+    arguments = [str(narrow.original), "--genesis", "0x" + narrow.site.genesis.hex(), "--json"]
+    arguments += ["--accept", "development"]
     result = CliRunner().invoke(command, arguments)
     document = json.loads(result.stdout)
     base = read_statement(narrow.original)["predicate"]["tasks"][1]
-    assert (result.exit_code, document["verdict"]) == (0, "verified")
+    assert (result.exit_code, document["verdict"]) == (3, "unconfirmed")
     assert document["pools"][base["id"]] == base["pool"]
     assert base["pool"]["exclusions"] == [{"reason": "price", "verifiers": 1, "stake": str(3 * BOND)}]
-    [warning] = [warning for warning in document["warnings"] if NARROW in warning]
+    [warning] = document["unconfirmed"]
+    assert warning.startswith(NARROW)
     assert base["id"][:18] in warning
     assert "1 of 2 verifiers, with 25% of all verifier stake" in warning
     assert "asking more than the price limit of 10 nano-SOLV per gas" in warning
@@ -98,7 +100,7 @@ def test_leaving_out_the_proof_of_the_pool_still_warns(narrow: Settled, tmp_path
     offline = verify_accepting(folder, site.genesis)
     assert offline.ok
     assert f"{UNKNOWN} all 2 tasks, and may have had under half" in " ".join(offline.findings.warnings)
-    assert NARROW in " ".join(verify_accepting(folder, client=site.client).findings.warnings)
+    assert "unaudited" in verify_accepting(folder, client=site.client).accepted
 
 
 def test_a_certificate_of_version_4_says_that_its_pool_is_unknown(tmp_path: Path) -> None:

@@ -264,7 +264,7 @@ def test_the_work_is_stated_and_all_cores_are_used(whole: Settled) -> None:
         assert "of memory, on 3 threads." in run(whole, "--replay", "all").stderr
         assert "on 2 threads." in run(whole, "--replay", "all", "--threads", "2").stderr
     assert run(whole, "--genesis", whole.site.genesis.hex(), *ACCEPTING).stdout.endswith(
-        f"{whole.site.genesis.hex()} --replay all\n"
+        f"{whole.site.genesis.hex()} {' '.join(ACCEPTING)} --replay all\n"
     )
 
 

@@ -197,7 +197,8 @@ def test_a_trained_tensor_that_the_folder_leaves_out_is_unconfirmed(dev: Settled
     leaf = Leaf("f32", (), b"")
 
     def list_doubts(name: str, certified: Certified = verified.certified) -> list[str]:
-        return describe_training(certified, verified.weights._replace(omitted={name: leaf})).unconfirmed
+        findings = describe_training(certified, verified.weights._replace(omitted={name: leaf}))
+        return [doubt.reason for doubt in findings.doubts]
 
     assert list_doubts("frozen") == []
     assert "a loader has other values: `w`" in list_doubts("w")[0]
@@ -226,8 +227,8 @@ def test_a_model_with_a_local_part_is_unconfirmed_also_without_its_local_tensors
     task = codec.replace(last.task, spec=codec.replace(last.spec, data=data))
     certified = replace(verified.certified, lineage={last.id: replace(last, task=task)})
     for uncertified in ([], ["stem.weight"]):
-        (doubt,) = describe_training(certified, verified.weights._replace(uncertified=uncertified)).unconfirmed
-        assert "converted locally" in doubt
+        (doubt,) = describe_training(certified, verified.weights._replace(uncertified=uncertified)).doubts
+        assert "converted locally" in doubt.reason
 
 
 def test_an_adapter_names_its_base_and_nothing_may_take_its_place(dev: Settled, tmp_path: Path) -> None:
