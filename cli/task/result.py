@@ -105,7 +105,10 @@ def result(
         return
     say(f"Wrote {fetched.tensors} tensors to {out}; the state matches the root that the chain settled.")
     if folder:
-        from solvent.ml.training.saved_models.suggestion import explain_doubt, suggest_verification  # --help needs no NumPy
+        from solvent.ml.training.saved_models.suggestion import (  # --help needs no NumPy
+            explain_doubt,
+            suggest_verification,
+        )
 
         explain(explain_doubt(folder) or f"Anybody can check it: {suggest_verification(folder)}")
     if not audited:

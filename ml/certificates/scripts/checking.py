@@ -147,7 +147,7 @@ class _Run(StandIn):
         self._error: Exception | None = None
         self.genesis_hash = verified.certified.genesis or self.genesis_hash
         self.syntax = Syntax(self._path)
-        self.trainings = TrainingMatcher(verified, options, scratch, self.syntax)
+        self.trainings = TrainingMatcher(verified, options, scratch, self.syntax.trains_once)
         self.scores = ScoreMatcher(verified, options, self._path)
         self.lines: list[int] = []
         self.training: EvaluationFile | None = None

@@ -28,7 +28,6 @@ from solvent.ml.certificates.parts import cut_inputs_of, keeps_seeds, list_parts
 from solvent.ml.certificates.program_comparison import depends_on_seed
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.certificates.scripts.call import ScriptCall, get_model
-from solvent.ml.certificates.scripts.syntax import Syntax
 from solvent.ml.certificates.start_comparison import as_submitted, list_certified_draws
 from solvent.ml.progress import stage
 from solvent.ml.submitter.engine.pay_once import derive_order_seed
@@ -123,7 +122,7 @@ class TrainingMatcher:
     :ivar bundles: What each call compiled to.
     """
 
-    def __init__(self, verified: Verified, options: Options, scratch: Path, syntax: Syntax) -> None:
+    def __init__(self, verified: Verified, options: Options, scratch: Path, trains_once: bool) -> None:
         self.final: Attempt | None = None
         self.closest: Attempt | None = None
         self.first: Bundle | None = None
@@ -132,8 +131,7 @@ class TrainingMatcher:
         self._verified = verified
         self._options = options
         self._scratch = scratch
-        self._trains_once = syntax.trains_once
-        self._has_callbacks = syntax.has_callbacks
+        self._trains_once = trains_once
         self._trainings = list_trainings(verified.certified) if has_training(verified.certified) else []
         self._result: _Result | None = None
         self._trained = WeakSet[nn.Module]()
@@ -204,7 +202,7 @@ class TrainingMatcher:
         if program := self._verified.certified.programs.get(spec.program):
             bundle = bundle.with_halves(find_halves(state_layout(check_bytes(program))))
         comparison = Comparison(bundle.with_program(spec.program), SCRIPT)
-        may_stop = self._has_callbacks and call.arguments.loop is not None
+        may_stop = call.arguments.loop is not None and call.arguments.loop.may_intervene()
         if earlier is None:
             base_state = read_base(comparison, spec, self._options.base_file)
             compare_training(comparison, self._verified, parts, base_state, may_stop)

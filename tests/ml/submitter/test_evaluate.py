@@ -354,7 +354,7 @@ def test_a_file_that_describes_other_weights_or_a_training_does_not_confirm_a_sc
     file.write_text(TRAINING_FILE + "DATA = (FEATURES_OF_ROWS[:52], 2 - LABELS[:52]), DATA[1]")
     document = scored.verify(tmp_path / "fitted", "--task", file)
     assert (document["verdict"], "the folder certifies none" in document["error"]) == ("unconfirmed", True)
-    assert any("12 are also among your file's training rows" in line for line in document["warnings"])
+    assert any("12 are also among your file's training rows" in line for line in document["unconfirmed"])
 
 
 def test_test_rows_without_a_certified_score_are_only_measured(scored: Scored, folder: Path) -> None:

@@ -53,7 +53,9 @@ def test_a_certificate_shows_who_replayed_which_segments_with_what_stake(dev: Se
     assert np.array_equal(parse_tensors((dev.original / MODEL_FILE).read_bytes())["w"], dev.site.ends[dev.task]["w"])
     [objection], card = verified.findings.accepted, (dev.original / CARD_FILE).read_text()
     assert (objection.name, verified.findings.warnings) == ("development", [])
-    assert all(line in card for line in (objection.reason, "3 of 5 segments", "the 2 segments that no verifier replayed"))
+    assert all(
+        line in card for line in (objection.reason, "3 of 5 segments", "the 2 segments that no verifier replayed")
+    )
 
 
 @pytest.mark.extended

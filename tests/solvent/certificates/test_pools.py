@@ -27,7 +27,7 @@ from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES
 from solvent.runtime.releases.versions import draft_version
 from tests.solvent.certificates.chains import PLAN, edit_statement, read_evidence, start_development, write_evidence
 from tests.solvent.certificates.conftest import Settled
-from tests.support.verdicts import ACCEPTING, verify_accepting
+from tests.support.verdicts import verify_accepting
 
 RICH = "//Rich"
 DECLINER = "//Decliner"

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from solvent.cli.verify import command
 from solvent.ml.capture.compile_file import capture_file
+from solvent.ml.capture.frontends.archives import Settings
 from tests.solvent.certificates.chains import Site
 from tests.support.verdicts import ACCEPTING
 
@@ -31,9 +32,19 @@ def capture_here(file: Path, arguments: list[str]) -> None:
     """Stand in for the subprocess that compiles a task file, which would import PyTorch again each time."""
     flags = ("--for-verification", "--cache-weights", "--as-script")
     folder, *words = (word for word in arguments if word not in flags)
-    options = dict(zip(words[::2], map(int, words[1::2]), strict=True))
+    given = dict(zip(words[::2], words[1::2], strict=True))
+    settings = Settings(**json.loads(given.pop("--archive", "{}")))
+    options = {name: int(value) for name, value in given.items()}
     sizes = (options.get("--steps"), options.get("--batch-size"))
     caches_weights = "--cache-weights" in arguments
     as_script = "--as-script" in arguments
     shards = options.get("--shards", 1)
-    capture_file(file, Path(folder), *sizes, shards=shards, as_script=as_script, caches_weights=caches_weights)
+    capture_file(
+        file,
+        Path(folder),
+        *sizes,
+        settings if "--archive" in arguments else None,
+        shards=shards,
+        as_script=as_script,
+        caches_weights=caches_weights,
+    )
