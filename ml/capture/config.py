@@ -112,6 +112,8 @@ class TrainingConfig:
     """The call of a library's trainer that the training replaces, such as ``trainer.train()``."""
     fix_numbers: Callable[[TrainingConfig, SolventError], TrainingConfig] | None = None
     """Returns a refused training with its batches' constant numbers as Python values, or raises the refusal."""
+    may_stop: bool = False
+    """Whether a trainer that is only compared with a folder may stop early, or keep an earlier checkpoint."""
     has_reports: bool = False
     """Whether the program should also output the gradient norm, and the tensors that the loss marks as reported."""
     reinitialize: bool = False

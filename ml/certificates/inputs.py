@@ -32,7 +32,6 @@ from solvent.ml.certificates.parts import list_first_tasks, list_parts, list_ste
 from solvent.ml.certificates.program_comparison import compare_program, depends_on_seed
 from solvent.ml.certificates.program_costs import count_backed_steps
 from solvent.ml.certificates.sample_comparison import compare_samples
-from solvent.ml.certificates.scripts.syntax import Syntax
 from solvent.ml.certificates.shards import measure_shards, rebuild_bundles
 from solvent.ml.certificates.start_comparison import (
     compare_inherited,
@@ -40,7 +39,7 @@ from solvent.ml.certificates.start_comparison import (
     compare_uploaded,
 )
 from solvent.ml.certificates.task_compilation import AS_WRITTEN, RESIZED
-from solvent.ml.training.bundle import RECORD_FILE, Bundle
+from solvent.ml.training.bundle import MAY_STOP_FILE, RECORD_FILE, Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.training.updates import ENDS
@@ -68,7 +67,7 @@ def confirm_inputs(
     else:
         if source.is_file() and bundle.folder.name == RESIZED:
             _object_to_sizes(comparison, _describe_resizing(bundle))
-        may_stop = source.is_file() and Syntax(source).has_callbacks
+        may_stop = source.is_file() and (bundle.folder / MAY_STOP_FILE).exists()
         compare_training(comparison, verified, parts, read_base(comparison, parts[0].spec, base), may_stop)
     if depends_on_seed(bundle):
         comparison.findings.assumed.append(CHOSEN_SEED)

@@ -71,6 +71,8 @@ from solvent.runtime.vm.job import DataSource, Field
 
 DATA_FILE, TEST_FILE, SCALARS_FILE, RECORD_FILE = "data.safetensors", "test.safetensors", "scalars.bin", "bundle.task"
 FORMAT_FILE = "format.txt"
+MAY_STOP_FILE = "may-stop"
+"""An empty file that stands for ``TrainingConfig.may_stop``."""
 MAP = "map of "
 """In `LOCAL_TENSORS_FILE`, the prefix of a map's name. The name of the weights that read mapped samples follows."""
 MAPPED_FIELD, FEATURES_FIELD = "mapped samples", "features of samples"

@@ -22,6 +22,7 @@ from solvent.ml.capture.stages.prepare import get_objects
 from solvent.ml.progress import stage
 from solvent.ml.training.bundle import (
     COMPANIONS,
+    MAY_STOP_FILE,
     Bundle,
     ComparisonRecord,
     save_bundle,
@@ -84,6 +85,8 @@ def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -
         fresh = [] if compilation.local else sorted({*compilation.fresh, *list_fresh_tensors(model)})
         write_provenance(folder, get_objects(config.trainer), fresh)
         save_scalar_bounds(folder, find_scalar_bounds(model, compilation.updated))
+        if config.may_stop:
+            (folder / MAY_STOP_FILE).touch()
         save_data_note(folder, config.train.note)
         save_column_names(folder, config.train.names)
     return Bundle(folder, record)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -80,4 +81,4 @@ def from_loop(
         repeats_trainer = name == "CLIP_NORM" and value == config.clip_norm
         if value is not None and not repeats_trainer:
             raise UnsupportedTrainer(f"{name} cannot be combined with a trainer, which decides that: remove it")
-    return config
+    return replace(config, may_stop=loop.may_intervene()) if for_verification else config
