@@ -137,7 +137,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     """Train ``model`` on the network or locally, load the trained weights into it, and return it.
 
     The price is shown first. If the call is interrupted, the task continues, and the same call resumes it, also after a
-    restart. A training that has finished is loaded at no cost; give another ``name`` to train again.
+    restart. A training that has finished is loaded at no cost, if the call starts from the same weights; give another
+    ``name`` to train again.
 
     Solvent does not see a loop that you wrote. It builds its own training step, and compares only that step with
     PyTorch. It prints which field of the data goes to which argument, the batches, and the number of updates. Check
@@ -145,8 +146,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
 
     In exact mode, the same seed and inputs give the same weights. A call with another seed normally starts a new
     training, instead of resuming or loading the earlier one. The seed is the ``request``'s, else the trainer's, else
-    that of ``torch.manual_seed`` (docs/reference/models.md#seeds). If you have already paid for a task with this
-    ``name``, its seed replaces the trainer's or PyTorch's, with a warning.
+    that of ``torch.manual_seed`` (docs/reference/models.md#seeds). If a training with this ``name`` was
+    interrupted, its seed replaces the trainer's or PyTorch's, with a warning.
 
     ``train(trainer, budget=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and has
     the same return value. ``train(trainer, module, loader, budget=...)`` replaces Lightning's ``fit``. A Lightning

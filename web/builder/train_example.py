@@ -10,4 +10,6 @@ if __name__ == "__main__":
     model = nn.Sequential(nn.Linear(784, 32), nn.ReLU(), nn.Linear(32, 10))
     optimizer = optim.Adam(model.parameters(), lr=0.01)
     loss = nn.CrossEntropyLoss()
-    solvent.train(model, loss, optimizer, "mnist", steps=625, local=True, certify="model", include_data=True)
+    solvent.train(
+        model, loss, optimizer, "mnist", steps=625, reinitialize=True, local=True, certify="model", include_data=True
+    )

@@ -126,7 +126,8 @@ def fit_to_state(bundle: Bundle, start: Start, layout: Layout, state_label: str)
     if lacking:
         raise IncompatibleStart(
             f"this file has fixed values for {', '.join(lacking)}, which {state_label} lacks, and a task starts from "
-            'one state only: initialize them at random with INITIAL = {"name": (low, high)}'
+            'one state only: initialize them at random with INITIAL = {"name": (low, high)}, or an archive with '
+            "--reinitialize"
         )
     inheriting_init = encode(inherit(init, layout, inherited))
     return with_init(bundle, with_format(inheriting_init, read_format(bundle.record.init)))

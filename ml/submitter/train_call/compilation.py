@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import NamedTuple
 
 from torch import nn
@@ -115,7 +116,9 @@ def _compile_for_cheapest_start(call: Call, objects: UserObjects) -> CompiledTra
         start = Start(fine_tunes=weights_task) if requested_start == FRESH else requested_start
         return CompiledTraining(inheriting.compile(call.folder), start, optimizer_digest)
 
-    # No task has the model.
+    # No task has the model. One that starts from another's state can upload nothing, so it draws its new layers.
+    if requested_start.before is not None:
+        uploading = replace(uploading, config=replace(uploading.config, reinitialize=True))
     return CompiledTraining(uploading.compile(call.folder), requested_start, optimizer_digest)
 
 

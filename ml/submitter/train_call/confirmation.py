@@ -6,6 +6,7 @@ from typing import Literal
 
 from solvent.amounts import show_amount
 from solvent.development import is_own_chain
+from solvent.machine.sizes import format_size
 from solvent.ml.progress import interrupting
 from solvent.ml.submitter.engine.dev_admission import require_possible
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
@@ -15,17 +16,27 @@ from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.request import to_solv
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, describe_readers, keeps_samples_local
+from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.updates import RECORDED
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.terminal import print_line
 
+LARGE_UPLOAD = 1_000_000
+"""The bytes of fresh weights from which the price names the way to spare their upload."""
 FULL_ASSURANCE = 'request=Request(assurance="full")'
 
 
 def confirm_price(
-    run: Run, budget: int | None, public_name: str, allowlist: Allowlist | None, disk_note: str = ""
+    run: Run,
+    budget: int | None,
+    public_name: str,
+    allowlist: Allowlist | None,
+    disk_note: str = "",
+    may_redraw: bool = False,
 ) -> int:
     """Show the price, and ask for confirmation if there is no budget. Return the limit for `Run.start`.
 
+    :param may_redraw: whether ``reinitialize`` would spare the upload of fresh weights.
     :raises BudgetExceeded: if the price is above the budget, or the user declines it.
     :raises InvalidRequest: if there is no budget, and nobody can be asked; or a development chain cannot take the run.
     """
@@ -44,6 +55,7 @@ def confirm_price(
         describe_excess(maximum, limit),
         describe_readers(allowlist, keeps_samples_local(offer.bundle)),
         *summarize_guarantees(run.quote.guarantees, FULL_ASSURANCE, is_own_chain(run.client)),
+        "" if offer.spec.base else describe_fresh_upload(offer.bundle, may_redraw),
         offer.needs.base_model,
         offer.needs.int8_advice,
         offer.bundle.unpadding_note,
@@ -56,6 +68,18 @@ def confirm_price(
     if budget is None:
         ask_user(limit)
     return limit
+
+
+def describe_fresh_upload(bundle: Bundle, may_redraw: bool) -> str:
+    """Say how much a task uploads of weights that hold nothing learned; empty if it uploads none."""
+    fresh = bundle.fresh_tensors
+    size = sum(kind.bytes for name, _, kind in check_bytes(bundle.record.init).start_state if name in fresh)
+    if not size:
+        return ""
+    advice = (
+        " With reinitialize=True, the task draws them from its seed." if may_redraw and size >= LARGE_UPLOAD else ""
+    )
+    return f"Uploads {format_size(size)} of fresh first weights.{advice}"
 
 
 def describe_cost(run: Run) -> str:

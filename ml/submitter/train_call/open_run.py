@@ -223,9 +223,10 @@ def _confirm(run: Run, payer: Payer, requested: RequestedTraining, extras: Mappi
     public_name = _choose_public_name(run, requested)
     allowlist = resolve_allowlist(payer.client, requested.request.readers, requested.identity.account)
     disk_note = describe_disk(run, requested.stops.keep_policy)
-    limit = confirm_price(run, payer.budget, public_name, allowlist, disk_note)
-    training_digest = requested.identity.fingerprint.compiled
-    return partial(run.start, limit, training=training_digest, public=public_name, **extras)
+    fingerprint = requested.identity.fingerprint
+    may_redraw = bool(fingerprint.fresh) and not fingerprint.reinitializes
+    limit = confirm_price(run, payer.budget, public_name, allowlist, disk_note, may_redraw)
+    return partial(run.start, limit, training=fingerprint.compiled, public=public_name, **extras)
 
 
 def _choose_public_name(run: Run, requested: RequestedTraining) -> str:

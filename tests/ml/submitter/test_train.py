@@ -25,7 +25,7 @@ from solvent.errors import NodeUnreachable
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.accounting.task_names import find_task
 from solvent.ml.submitter.engine import pay_once
-from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NothingTrained
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.tasks import snapshots
 from solvent.runtime.crypto import to_ss58
@@ -36,6 +36,7 @@ from tests.support.evaluations import MergingLora, terms_of
 from tests.support.node import running_node
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
+from tests.support.restarts import restart_process
 from tests.support.seeds import start_unseeded
 from tests.support.submitting import list_task_ids
 from tests.support.terminals import blocks
@@ -80,7 +81,7 @@ def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
     (name,) = list_task_ids(me)
     assert me.client.read(tasks.NAMES, name) == "halves"
     assert find_task("halves", me.client) == name
-    again, loss, optimizer = setup(seed=1)  # as after a restart of the kernel
+    again, loss, optimizer = setup()  # as after a restart of the kernel
     scheduler = torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, T_max=60)
     solvent.train(again, loss, optimizer, loader, scheduler=scheduler, **more)
     assert same(again, model)
@@ -139,9 +140,9 @@ def test_a_model_that_uploads_other_weights_after_a_restart_pays_once(
         with pytest.raises(KeyboardInterrupt):
             call()
     model = call()
-    with pytest.warns(NothingTrained):
+    with pytest.raises(InvalidRequest, match="already holds the result"):
         call(model)
-    with pytest.raises(InvalidRequest, match="other initial weights: pass name='Linear'"):
+    with pytest.raises(InvalidRequest, match="'Linear' was this training, from other initial weights"):
         call()
     assert len(list_task_ids(me)) == before + 1
     lineage = CliRunner().invoke(command, ["lineage", "Linear", "--url", url]).output
@@ -185,7 +186,7 @@ def test_nothing_is_paid_without_a_budget_or_an_answer(me: Submitter, monkeypatc
         solvent.train(*call, epoch=3, budget=2)
     with pytest.raises(BudgetExceeded, match=r"more than `budget` 0\.0001 SOLV"):
         solvent.train(*call, steps=7, budget=0.0001)
-    with pytest.raises(InvalidRequest, match=r"`budget=0\.[23]\d?`"):
+    with pytest.raises(InvalidRequest, match=r"`budget=0\.[34]\d?`"):
         solvent.train(*call, steps=7)
     monkeypatch.setattr("builtins.input", lambda question: "n")
     with pytest.raises(BudgetExceeded, match="nothing was submitted"):
@@ -220,6 +221,7 @@ def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
         optimizers[0].step()
     monkeypatch.setattr("sys.stdout.isatty", lambda: True)  # only a terminal shows a short training's progress
     for model, optimizer in zip(models[1:], optimizers[1:], strict=True):
+        restart_process()
         solvent.train(model, nn.MSELoss(), optimizer, loader, epochs=1, budget=2)
         torch.testing.assert_close(model.weight, models[0].weight)
     (task,) = set(list_task_ids(me)) - before

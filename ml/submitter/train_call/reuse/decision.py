@@ -8,17 +8,23 @@ from typing import Literal, NamedTuple
 
 from solvent.ml.submitter.accounting.task_names import Note
 from solvent.ml.submitter.inputs.equivalence import Verdict
-from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, UNKNOWN, Fingerprint
+from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL, NO_FINGERPRINT, UNKNOWN, Fingerprint
 from solvent.ml.submitter.train_call.reuse.seeds import NOTHING_DRAWN
 
 
 class Rule(Enum):
     """A row of the manual's table of repeated calls: what a call gets, and on which condition."""
 
-    REPEATED = "reuse", "repeats a training, and your model has that training's initial or final weights"
-    NAMED = "reuse", "repeats a training under its `name`, from other initial weights"
-    RESTARTED = "reuse", "may be a restart"
-    OTHER_WEIGHTS = "ask", "is probably a second training"
+    REPEATED = "reuse", "repeats a training from the same initial weights"
+    CONFIRMED = "reuse", "repeats a training, and has its task's id as `name`"
+    RESTARTED = "reuse", "repeats an interrupted training from other initial weights"
+    REDRAWN = (
+        "reuse",
+        "repeats a training from other fresh weights, and the release that paid for it did not keep those",
+    )
+    OTHER_START = "ask", "repeats a delivered training from other initial weights"
+    SECOND_MODEL = "ask", "has no seed and no `name`, and repeats a training that was delivered to the same process"
+    SECOND_EPOCH = "ask", "repeats the training whose result your model already holds"
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
     OTHER_COMPILER = (
         "try both",
@@ -30,7 +36,7 @@ class Rule(Enum):
         "differs from a training with its name and its model's shapes, which a release with other defaults or another "
         "compiler paid for",
     )
-    NAME_TAKEN = "ask", "has a `name` that is taken by a training with another model, data or settings"
+    NAME_TAKEN = "ask", "has a `name` that is taken by a training with another model, data, seed or settings"
     UNPAID = (
         "new",
         "is any other: it has a new `name`, another seed, or is the next model of a seeded ensemble",
@@ -61,6 +67,12 @@ class EarlierTask(NamedTuple):
     is_confirmed: bool = False
     """Whether the call has its id as ``name``, or that of an earlier call of its loop."""
     was_loaded_by_this_process: bool = False
+    was_delivered: bool = False
+    """Whether a call has loaded the last task that was paid for its run. Otherwise that run was interrupted."""
+    is_held: bool = False
+    """Whether the model has its final weights, and not its initial ones."""
+    has_other_base: bool = False
+    """Whether the model is from a hub, and is not the pretrained model that the task started from."""
 
     @property
     def rests_on_confirmation(self) -> bool:
@@ -75,8 +87,13 @@ class Decision(NamedTuple):
     tasks: Sequence[EarlierTask] = ()
 
 
-def decide(ours: Fingerprint, is_named: bool, candidates: Sequence[EarlierTask]) -> Decision:
-    """Decide on a call with the fingerprint ``ours``. If it ``is_named``, the ``candidates`` have that name."""
+def decide(
+    ours: Fingerprint, is_named: bool, candidates: Sequence[EarlierTask], has_fixed_seed: bool = False
+) -> Decision:
+    """Decide on a call with the fingerprint ``ours``. If it ``is_named``, the ``candidates`` have that name.
+
+    :param has_fixed_seed: whether the call's request has a seed.
+    """
     same = [task for task in candidates if is_same_training(ours, task)]
     matches = [task for task in same if is_named or task.is_confirmed or not _is_other_model(ours, task)]
     with_our_seed = [task for task in candidates if not _has_other_seed(ours, task)]
@@ -87,7 +104,7 @@ def decide(ours: Fingerprint, is_named: bool, candidates: Sequence[EarlierTask])
         return Decision(Rule.OTHER_COMPILER, unreplayed)
     if matches:
         best = max(matches, key=lambda task: _rank(ours, task))
-        return Decision(_choose_for_match(best, is_named), [best])
+        return Decision(_choose_for_match(ours, best, is_named or has_fixed_seed), [best])
 
     # A new task must neither risk a second payment nor take another training's name.
     misread = [task for task in with_our_seed if task.may_be_misread]
@@ -145,19 +162,33 @@ def _is_other_model(ours: Fingerprint, task: EarlierTask) -> bool:
 def _rank(ours: Fingerprint, task: EarlierTask) -> tuple[float, ...]:
     """Prefer a task that began with the model's weights, then one that is alive, then one with the same draws.
 
-    Of equal ones, take the one that was sent or confirmed last: so a confirmation corrects an earlier one.
+    Then prefer an interrupted one. Of equal ones, take the one that was sent or confirmed last: so a confirmation
+    corrects an earlier one.
     """
     chosen_at = max(task.note.written, task.fingerprint.confirmed_at)
-    return task.begins_alike, task.is_alive, task.has_same_start, task.fingerprint.seed == ours.seed, chosen_at
+    has_same_seed = task.fingerprint.seed == ours.seed
+    return task.begins_alike, task.is_alive, task.has_same_start, not task.was_delivered, has_same_seed, chosen_at
 
 
-def _choose_for_match(task: EarlierTask, is_named: bool) -> Rule:
+def _choose_for_match(ours: Fingerprint, task: EarlierTask, is_specific: bool) -> Rule:
+    """Decide on a task of the call's training. ``is_specific`` says that a name or the request's seed asks for one."""
     if not task.is_alive:
         return Rule.RESUBMITTED
-    if task.has_same_start:
-        return Rule.REPEATED
-    if is_named or task.is_confirmed:
-        return Rule.NAMED
-    # A user who has the result has less reason to restart, so then only the randomly initialised layers may differ.
-    was_loaded = bool(task.note.model)
-    return Rule.OTHER_WEIGHTS if was_loaded and not task.begins_alike else Rule.RESTARTED
+    if task.is_confirmed:
+        return Rule.CONFIRMED
+    if task.is_held:
+        return Rule.SECOND_EPOCH
+    theirs = task.fingerprint
+    # A task with a random seed stands for the first seed that has found it.
+    has_same_seed = ours.seed is None or theirs.seed in (None, ours.seed)
+    if task.has_same_start and has_same_seed:
+        wants_any_draw = ours.seed is None and not is_specific and ours.origin == FIRST_CALL
+        is_second = wants_any_draw and task.was_delivered and task.was_loaded_by_this_process
+        return Rule.SECOND_MODEL if is_second else Rule.REPEATED
+    if not task.was_delivered:
+        return Rule.OTHER_START if task.has_other_base else Rule.RESTARTED
+    # That release took a script with other fresh weights for the same one, unless its seed told them apart.
+    is_same_script = task.begins_alike and has_same_seed and (ours.seed is None or not ours.draws)
+    if theirs.reinitializes is None and is_same_script and not task.was_loaded_by_this_process:
+        return Rule.REDRAWN
+    return Rule.OTHER_START

@@ -73,9 +73,9 @@ class Fingerprint:
     stops: str = SINGLE_TASK
     """The steps after which a trainer reads the weights, except the last."""
     fresh: str = ""
-    """The tensors that have their layer's default initialisation, if the model has frozen ones (`locate_fresh`)."""
+    """The tensors that have their layer's default initialisation (`locate_fresh`)."""
     version: int = compiler_version.UNKNOWN
-    """The `compiler_version` that took these digests; unknown if they may be another training's."""
+    """The `compiler_version` that took these digests."""
     is_confirmed: bool = False
     """Whether only the user's word says that the task is this training. Its samples and length may then be others."""
     confirmed_at: float = 0.0
@@ -89,9 +89,11 @@ class Fingerprint:
     seed: int | None = None
     """`TrainingCall.script_seed`. A task without a derived seed gets that of the first seeded call that finds it."""
     draws: str = ""
-    """What tells apart two models whose weights a task would draw again (`_digest_draws`); empty for other models."""
+    """What tells apart two models with fresh weights (`_digest_draws`); empty for other models."""
     stream: str = ""
     """Where PyTorch's generator was when the call began (`mark_stream`)."""
+    reinitializes: bool | None = None
+    """The call's ``reinitialize``; None for a task from before that keyword, which stands for both values."""
 
     @property
     def start_weights(self) -> str:
@@ -118,7 +120,6 @@ def take_fingerprint(
             batch = _choose_observed_batch(objects, bundle, samples)
             operations = digest_operations(training, batch.fields)
             settings = _describe_settings(objects, training)
-            has_frozen = not all(parameter.requires_grad for parameter in model.parameters())
             fresh = locate_fresh(training.model)
             draws = _digest_draws(training, fresh, initial)
         if "FEATURES" in settings:  # the samples are made by weights that stay local
@@ -130,10 +131,11 @@ def take_fingerprint(
             tracer=digest_sources(*TRACER),
             compiler=digest_sources(*COMPILER),
             compiled=digest_compiled(account, request, bundle),
-            fresh=" ".join(sorted(fresh)) if has_frozen else "",
+            fresh=" ".join(sorted(fresh)),
             version=compiler_version.CURRENT,
             has_derived_seed=True,
             draws=draws,
+            reinitializes=objects.config.reinitialize,
         )
 
 
@@ -146,7 +148,7 @@ def digest_draws(objects: UserObjects) -> str:
 
 
 def _digest_draws(training: Training, fresh: Mapping[str, int], initial: Any) -> str:
-    """Return a digest of the weights that a task would draw again, but not of their values: those depend on the CPU.
+    """Return a digest of a model's random weights, but not of their values: those depend on the CPU.
 
     ``fresh`` ones count by their position in PyTorch's stream, and those in ``initial`` by their signs and order.
     """

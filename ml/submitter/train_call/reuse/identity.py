@@ -26,9 +26,9 @@ from solvent.ml.submitter.train_call.reuse.fingerprint import (
     Fingerprint,
     digest_compiled,
 )
-from solvent.ml.submitter.train_call.reuse.stored_tasks import decode_spec, read_fingerprint, was_corrected
+from solvent.ml.submitter.train_call.reuse.stored_tasks import decode_spec, read_fingerprint
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.weights.start_weights import describe_weights
+from solvent.ml.training.weights.start_weights import describe_weights, find_untouched
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
@@ -56,6 +56,8 @@ class TrainingIdentity:
             return Verdict.DIFFERENT
         if ours.origin != theirs.origin or ours.stops != theirs.stops:
             return Verdict.DIFFERENT
+        if theirs.reinitializes not in (None, ours.reinitializes):
+            return Verdict.DIFFERENT
         if ours.compiled in (note.training, theirs.compiled):
             return Verdict.SAME
 
@@ -76,11 +78,12 @@ class TrainingIdentity:
     def may_be_misread(self, task_id: bytes, note: Note) -> bool:
         """Return whether another `compiler_version` may have made a task of this very call.
 
-        Samples, programs, steps, stops and terms then prove nothing. Only the start and the model's shapes do.
+        Samples, programs, steps, stops and terms then prove nothing. Only the start and the model's shapes do. A
+        confirmed task stays in doubt, since the user may have given its id to another script than its own.
         """
         ours = self.fingerprint
         theirs = read_fingerprint(task_id)
-        if theirs.version == ours.version and not was_corrected(task_id, note):
+        if theirs.version == ours.version and not theirs.is_confirmed:
             return False
         if not note.spec or not self._has_same_part(decode_spec(note)) or theirs.start_weights != ours.start_weights:
             return False
@@ -126,12 +129,24 @@ class TrainingIdentity:
             return Verdict.UNKNOWN
         return verdict
 
-    def draws_as(self, task_id: bytes) -> bool:
+    def draws_as(self, task_id: bytes, note: Note) -> bool:
         """Return whether the model also has the random weights of a task that it `begins_as`, or those are unknown."""
         theirs = read_fingerprint(task_id)
         if theirs.weights in (UNKNOWN, self.fingerprint.weights):
             return True
-        return theirs.draws == self.fingerprint.draws and kept_bundle(task_id) is not None
+        earlier_bundle = kept_bundle(task_id)
+        if earlier_bundle is None:
+            return False
+        if self.fingerprint.reinitializes and self.request.seed is not None:  # that seed alone decides the draws
+            return True
+        if theirs.draws != self.fingerprint.draws:
+            return False
+        return bool(theirs.draws) or starts_alike(earlier_bundle, self.bundle, decode_spec(note))
+
+    def has_other_base(self, task_id: bytes) -> bool:
+        """Return whether a task that the model does not begin as started from a pretrained model, or this call does."""
+        earlier_bundle = kept_bundle(task_id)
+        return earlier_bundle is not None and bool(earlier_bundle.repository or self.bundle.repository)
 
     def begins_as(self, task_id: bytes, note: Note, base: bytes) -> bool:
         """Return whether the model has the initial or final weights of an earlier task of this training.
@@ -152,6 +167,12 @@ class TrainingIdentity:
 
         # Tensors that are initialized at random both times differ after the restart of an unseeded script.
         random_before = set(describe_weights(check_bytes(earlier_bundle.record.init)).drawn)
-        random_before.update(theirs.fresh.split())
-        random_in_both = random_before.intersection(self.fingerprint.fresh.split())
+        random_before |= _list_fresh(theirs, earlier_bundle)
+        random_in_both = random_before & _list_fresh(self.fingerprint, self.bundle)
         return starts_alike(earlier_bundle, self.bundle, spec, random_in_both)
+
+
+def _list_fresh(fingerprint: Fingerprint, bundle: Bundle) -> set[str]:
+    """Return a model's weights that its constructor drew. Computed buffers are fresh too, but not random."""
+    trained = bundle.fresh_tensors - find_untouched(check_bytes(bundle.record.train))
+    return {*fingerprint.fresh.split(), *(name.removeprefix("model.") for name in trained)}

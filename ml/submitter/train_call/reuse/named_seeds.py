@@ -9,13 +9,14 @@ from collections.abc import Sequence
 
 from solvent.client import Client
 from solvent.ml.submitter.accounting.budget import has_calls_in_mempool
-from solvent.ml.submitter.accounting.task_names import Note
+from solvent.ml.submitter.accounting.task_names import TASK_ID, Note
 from solvent.ml.submitter.train_call.reuse.stored_tasks import (
     list_series,
     read_chain_notes,
     read_fingerprint,
     read_live_task,
     read_named_notes,
+    was_delivered,
 )
 from solvent.runtime.pallets import tasks
 
@@ -24,8 +25,11 @@ _HELD: dict[tuple[str, int], int | None] = {}
 
 
 def choose_first_seed(client: Client, signer: bytes, name: str, seed: int) -> int | None:
-    """Return the seed of the training that is paid for under a ``name``, or else the script's own ``seed``."""
-    paid_seeds = _list_paid_seeds(client, signer, read_named_notes(client, name))
+    """Return the seed of an interrupted training with this ``name``, or of the task with that id; else ``seed``."""
+    notes = read_named_notes(client, name)
+    if not TASK_ID.fullmatch(name):
+        notes = _drop_delivered(notes, seed)
+    paid_seeds = _list_paid_seeds(client, signer, notes)
     _HELD[name, seed] = _choose(paid_seeds, seed, default=seed)
     return _HELD[name, seed]
 
@@ -43,9 +47,20 @@ def choose_later_seed(
         task_id: note for task_id, note in series.items() if read_fingerprint(task_id).origin.startswith(start_digest)
     }
     interrupted = {task_id: note for task_id, note in series.items() if task_id in checkpoint_tasks}
+    loop_seed = _HELD.get((name, seed), seed)
+    same_start = _drop_delivered(same_start, seed, loop_seed)
     paid_seeds = _list_paid_seeds(client, signer, same_start) or _list_paid_seeds(client, signer, interrupted)
-    _HELD[name, seed] = _choose(paid_seeds, seed, default=_HELD.get((name, seed), seed))
+    _HELD[name, seed] = _choose(paid_seeds, seed, default=loop_seed)
     return _HELD[name, seed]
+
+
+def _drop_delivered(notes: dict[bytes, Note], *own_seeds: int | None) -> dict[bytes, Note]:
+    """Leave out the delivered trainings of other seeds: a script that has got its model does not restart."""
+    return {
+        task_id: note
+        for task_id, note in notes.items()
+        if read_fingerprint(task_id).seed in own_seeds or not was_delivered(task_id)
+    }
 
 
 def _choose(paid_seeds: Sequence[int | None], seed: int, default: int | None) -> int | None:

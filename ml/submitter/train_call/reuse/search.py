@@ -27,13 +27,25 @@ from solvent.ml.submitter.train_call.reuse.stored_tasks import (
     read_fingerprint,
     read_live_task,
     read_named_notes,
+    remember_question,
+    was_asked,
+    was_delivered,
 )
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 
 QUESTIONS = {
-    Rule.OTHER_WEIGHTS: (
-        "the earlier run {theirs!r} was this training, from other initial weights: pass name={theirs!r} to load its "
-        "result, or a new `name` to train again from the current weights"
+    Rule.OTHER_START: (
+        "the earlier run {theirs!r} was this training, from other initial weights or with another seed. Nothing was "
+        "paid. Pass name='0x{task}' to load its model, or a new `name` to train from the current weights. A script "
+        "that sets its seed before it builds the model finds its own training"
+    ),
+    Rule.SECOND_MODEL: (
+        "this process has already loaded this training, {theirs!r}, and the script sets no seed. Nothing was paid. "
+        "Pass name={theirs!r} to load that model again; set a seed or pass a new `name` to train another"
+    ),
+    Rule.SECOND_EPOCH: (
+        "the model already holds the result of this training, {theirs!r}. Nothing was paid. Pass advance=True to "
+        "train further with each call, as in a loop of epochs, or name='0x{task}' to keep the model as it is"
     ),
     Rule.NAME_TAKEN: (
         "`name` {ours!r} belongs to another training, task 0x{task}: model, data, steps, seed or terms differ. Give "
@@ -46,7 +58,15 @@ DOUBTS = (Rule.UNDECIDED, Rule.OTHER_VERSION)
 TAKES_MODEL = (
     "takes its model as it was trained, also for the other calls of a loop, and pays only for parts that are left"
 )
-WRONG_ID = ". If that id was confirmed for another call by mistake, first repeat that call with its own id"
+WRONG_ID = (
+    ". That id was confirmed for another call. If that was a mistake, run this call without the id first: it then asks "
+    "again"
+)
+OTHER_SEED = ". If it differs only in its seed, name='0x{task}' loads its model"
+OTHER_OPTIMIZER = (
+    "task 0x{task} is not this training: it has another optimizer, learning rate or weight decay. Nothing was paid. "
+    "Pass the right id, or a new `name` to train again; `solvent task result` fetches that task's model"
+)
 OWN_DRAWS = ". If the script draws or splits its data at random, set the seed {seed} to resume that training instead"
 
 
@@ -117,26 +137,37 @@ class RequestedTraining:
         :raises InvalidRequest: if the name belongs to another training, or if it is undecidable whether a paid task is
             this training.
         """
-        ours = self.identity.fingerprint
         candidates = list(self._list_candidates())
         if self.is_confirmed_loop and (next_task := self._find_next_in_loop(candidates)):
             candidates.remove(next_task)
             candidates.append(self._compare_start(next_task._replace(is_confirmed=True)))
-        decision = decide(ours, self.is_named, candidates)
+        decision = self.decide(candidates)
         if decision.rule.action == "try both":
             candidates = [self._replay(task) if task in decision.tasks else task for task in candidates]
-            decision = decide(ours, self.is_named, candidates)
+            decision = self.decide(candidates)
         self.raise_question(decision)
-        return decision.tasks[0] if decision.tasks else None
+        if not decision.tasks:
+            return None
+        task = decision.tasks[0]
+        is_confirmed = task.rests_on_confirmation or task.fingerprint.is_confirmed
+        if is_confirmed and task.is_alive and self.identity.has_other_optimizer(task.task_id):
+            raise InvalidRequest(OTHER_OPTIMIZER.format(task=task.task_id.hex()))
+        return task
 
     @property
     def is_paid(self) -> bool:
         """Whether an earlier call's task has a result or may still get one. Raises as `earlier_task`."""
         return self.earlier_task is not None and read_live_task(self.client, self.earlier_task.task_id) is not None
 
+    def decide(self, candidates: Sequence[EarlierTask]) -> Decision:
+        """Apply the rules to this call and some earlier tasks."""
+        return decide(self.identity.fingerprint, self.is_named, candidates, self.request.seed is not None)
+
     def raise_question(self, decision: Decision) -> None:
         """Raise `InvalidRequest` if the decision is to ask the user."""
         if decision.rule in DOUBTS:
+            for task in decision.tasks:
+                remember_question(task.task_id, self.identity.fingerprint)
             paid = [PaidTask(task.task_id, task.note.name, task.note.written) for task in decision.tasks]
             raise InvalidRequest(build_question("training", paid, TAKES_MODEL, self.identity.bundle))
         if decision.rule.action == "ask":
@@ -145,6 +176,8 @@ class RequestedTraining:
             seed = task.fingerprint.seed
             if decision.rule is Rule.NAME_TAKEN and self.has_adopted_seed and seed is not None:
                 question += OWN_DRAWS.format(seed=seed)
+            if decision.rule is Rule.NAME_TAKEN and self.identity.fingerprint.seed not in (None, seed):
+                question += OTHER_SEED
             if decision.rule is Rule.NAME_TAKEN and task.is_confirmed and task.fingerprint.is_confirmed:
                 question += WRONG_ID
             raise InvalidRequest(question.format(ours=self.name, theirs=task.note.name, task=task.task_id.hex()))
@@ -154,7 +187,7 @@ class RequestedTraining:
         possible = [
             task for task in candidates if task.may_be_misread or is_same_training(self.identity.fingerprint, task)
         ]
-        if len(possible) != 1 or not possible[0].may_be_misread:
+        if len(possible) != 1 or not possible[0].may_be_misread or self._is_taken(possible[0].task_id):
             return None
         return None if self.identity.has_other_optimizer(possible[0].task_id) else possible[0]
 
@@ -196,8 +229,19 @@ class RequestedTraining:
     def _may_be_misread(self, task_id: bytes, note: Note) -> bool:
         if not self.identity.may_be_misread(task_id, note):
             return False
+        if self.name == f"0x{task_id.hex()}" and self._is_taken(task_id):
+            return False
         task = read_live_task(self.client, task_id)
         return task is not None and task.submitter == self.identity.account
+
+    def _is_taken(self, task_id: bytes) -> bool:
+        """Return whether a task is confirmed for some call, and this one has not asked about it.
+
+        An id then answers no question: it was left in a script that has been edited since.
+        """
+        ours = self.identity.fingerprint
+        theirs = read_fingerprint(task_id)
+        return theirs.is_confirmed and theirs.version == ours.version and not was_asked(task_id, ours)
 
     def _replay(self, task: EarlierTask) -> EarlierTask:
         verdict = self.identity.replay(task.task_id, task.note)
@@ -207,13 +251,17 @@ class RequestedTraining:
         """Compare the model with a task's initial and final weights. That is slow, so only where it matters."""
         if not is_same_training(self.identity.fingerprint, task):
             return task
+        task = task._replace(was_delivered=was_delivered(task.task_id))
         if task.task_id in self.held_results:
-            return task._replace(begins_alike=True, has_same_start=True)
+            is_changed = task.fingerprint.weights != self.identity.fingerprint.weights
+            return task._replace(begins_alike=True, has_same_start=True, is_held=is_changed)
         begins_alike = self.identity.begins_as(task.task_id, task.note, self.request.start.base or b"")
-        has_same_start = begins_alike and self.identity.draws_as(task.task_id)
+        has_same_start = begins_alike and self.identity.draws_as(task.task_id, task.note)
         if not has_same_start and task.fingerprint.may_hash_bytes:
             has_same_start = task.fingerprint.weights == self._start_bytes_digest
-        return task._replace(begins_alike=begins_alike or has_same_start, has_same_start=has_same_start)
+        begins_alike = begins_alike or has_same_start
+        has_other_base = not begins_alike and self.identity.has_other_base(task.task_id)
+        return task._replace(begins_alike=begins_alike, has_same_start=has_same_start, has_other_base=has_other_base)
 
     @cached_property
     def _start_bytes_digest(self) -> str:

@@ -1,7 +1,8 @@
 """The seed that a script has set, and the seed that its task gets from it.
 
-A task draws fresh layers, dropout and the order of the samples from its own seed. That follows from the script alone,
-and not from the name, the account or the chain. Audits and keys do not depend on it, so it may be predictable.
+A task draws dropout, the order of the samples and any reinitialized layers from its own seed. That follows from the
+script alone, not from the name, the account or the chain. Audits and keys do not depend on it, so it may be
+predictable.
 """
 
 from __future__ import annotations

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import re
 from dataclasses import asdict, replace
-from operator import attrgetter
 from pathlib import Path
 
 from solvent.client import Client
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter import migrations
-from solvent.ml.submitter.accounting.task_names import Note, list_former_names, read_notes, read_record
+from solvent.ml.submitter.accounting.journal import Journal, find_run
+from solvent.ml.submitter.accounting.task_names import Note, list_former_names, read_note, read_notes, read_record
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL, NO_FINGERPRINT, SINGLE_TASK, Fingerprint
 from solvent.runtime.codec import decode
@@ -23,8 +24,6 @@ FINGERPRINT_FILE = "fingerprint.json"
 """The file next to a task's note. To change its keys, add a step to `migrations.FINGERPRINT`."""
 LOST = ("failed", "cancelled", "expired")
 """Statuses of tasks that must be submitted again."""
-CALL = attrgetter("compiled", "origin", "stops", "seed")
-"""The fields of a fingerprint that a repeated call shares."""
 
 
 def read_fingerprint(task_id: bytes) -> Fingerprint:
@@ -86,17 +85,39 @@ def read_live_task(client: Client, task_id: bytes) -> Task | None:
     return None if task is None or task.status in LOST else task
 
 
-def was_corrected(task_id: bytes, note: Note) -> bool:
-    """Return whether the call for which the user confirmed a task has since got another task's id."""
-    confirmed = read_fingerprint(task_id)
-    if not confirmed.is_confirmed:
+def was_delivered(task_id: bytes) -> bool:
+    """Return whether a call has loaded the last task that was paid for a task's run, or for its loop of calls."""
+    folder = find_run(task_id)
+    entries = Journal.read(folder).entries if folder else []
+    last_task = next((entry.task for entry in reversed(entries) if not entry.is_dropped), task_id)
+    last_note = read_note(last_task)
+    if last_note is None or not last_note.model:
         return False
-    for other_id, other_note in read_notes():
-        other = read_fingerprint(other_id)
-        is_same_call = other_note.chain == note.chain and CALL(other) == CALL(confirmed)
-        if is_same_call and other.confirmed_at > confirmed.confirmed_at:
-            return True
-    return False
+    next_calls = [
+        other_id
+        for other_id, note in read_notes()
+        if note.spec and decode_spec(note).base == last_task and read_fingerprint(other_id).origin != FIRST_CALL
+    ]
+    return not next_calls or any(map(was_delivered, next_calls))
+
+
+def remember_question(task_id: bytes, call: Fingerprint) -> None:
+    """Store that a call has asked whether a task is its training."""
+    write_atomically(_locate_question(task_id, call), b"")
+
+
+def forget_question(task_id: bytes, call: Fingerprint) -> None:
+    """Undo `remember_question`."""
+    _locate_question(task_id, call).unlink(missing_ok=True)
+
+
+def was_asked(task_id: bytes, call: Fingerprint) -> bool:
+    """Return whether `remember_question` holds for a task and a call."""
+    return _locate_question(task_id, call).exists()
+
+
+def _locate_question(task_id: bytes, call: Fingerprint) -> Path:
+    return tasks_folder() / task_id.hex() / f"asked-{call.compiled}.txt"
 
 
 def list_loop_calls(client: Client, task_id: bytes) -> list[bytes]:

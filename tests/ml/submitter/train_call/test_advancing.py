@@ -36,6 +36,7 @@ from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.local import run_locally
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
+from tests.support.restarts import crashing_before_load, restart_process
 from tests.support.seeds import start_unseeded
 from tests.support.submitting import fetch_model
 
@@ -66,7 +67,7 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebo
 
 
 def build() -> nn.Sequential:
-    """Return a model whose weights are uploaded, so that PyTorch can start from the same."""
+    """Return a model whose weights are the same at each call."""
     model = nn.Sequential(nn.Linear(6, 5), nn.Tanh(), nn.Linear(5, 3))
     with torch.no_grad():
         for one in model.parameters():
@@ -126,6 +127,7 @@ def test_a_loop_of_epochs_trains_as_in_pytorch_and_its_rerun_pays_nothing(notebo
         solvent.train(model, LOSS, optimizer, (X, Y), steps=steps, **more)
 
     script(2, train)
+    restart_process()
     assert_alike(script(3, train), script(3, step_locally))
     (first, _), (second, middle), (_, last) = notebook.tasks.items()
     assert [(one.base, one.init_program) for one in (middle, last)] == [(first, b""), (second, b"")]
@@ -175,6 +177,7 @@ def test_rounds_without_optimizer_state_train_further_also_after_an_edit(noteboo
         solvent.train(model, LOSS, optimizer, (X, Y), steps=steps, advance=True, **notebook.terms)
 
     for _ in range(2):
+        restart_process()
         assert_alike(script(train), script(step_locally))
         assert [bool(spec.base) for spec in notebook.tasks.values()] == [False, True, False]
 
@@ -220,6 +223,7 @@ def test_each_round_records_other_batches_and_an_unseeded_restart_the_same(
         return x + torch.randn(x.shape, generator=generator), y
 
     for seed in (1, 2):
+        restart_process()
         start_unseeded(seed)
         model, generator = build(), torch.Generator().manual_seed(0) if has_generator else None
         optimizer = optim.Adam(model.parameters(), lr=0.05)
@@ -242,15 +246,17 @@ def test_the_guides_loop_lowers_the_loss_in_each_round(
     assert second < first
 
 
-def test_without_the_option_a_repeated_call_warns_and_names_it(
+def test_without_the_option_a_repeated_call_asks_and_names_it(
     notebook: Notebook, capsys: pytest.CaptureFixture[str]
 ) -> None:
     model = build()
     optimizer = optim.Adam(model.parameters(), lr=0.05)
     train = partial(solvent.train, model, LOSS, optimizer, (X, Y), steps=2, **notebook.terms)
     train()
-    with pytest.warns(NothingTrained, match=r"nothing was trained or paid\. Pass advance=True") as warned:
+    with pytest.raises(InvalidRequest, match=r"already holds the result.*Pass advance=True"):
         train()
+    with pytest.warns(NothingTrained, match=r"nothing was trained or paid\. Pass advance=True") as warned:
+        train(name=f"0x{next(iter(notebook.tasks)).hex()}")
     assert (warned[0].filename, len(notebook.tasks), len(optimizer.state)) == (__file__, 1, 0)
     train(name="further")
     assert "the optimizer's moments and the schedule did not continue: advance=True" in join_lines(
@@ -285,7 +291,11 @@ def test_a_restart_with_other_random_frozen_weights_loads_the_result(notebook: N
             0
         ].weight
 
-    assert torch.equal(train(1), train(2))
+    with crashing_before_load():
+        train(1)
+    resumed = train(2)
+    start_unseeded(1)
+    assert torch.equal(resumed, nn.Linear(6, 5).weight)
     with pytest.raises(InvalidRequest, match="from other initial weights"):
         train(1, is_fresh=False)
     assert len(notebook.tasks) == 1

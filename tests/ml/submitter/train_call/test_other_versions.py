@@ -106,7 +106,7 @@ def test_the_first_id_confirms_a_half_paid_loop_which_then_trains_further(
     assert len(notebook.tasks) == 3
 
 
-def test_several_tasks_are_told_apart_and_a_confirmation_corrects_an_earlier_one(
+def test_several_tasks_are_told_apart_and_an_id_with_another_rate_is_refused(
     notebook: Notebook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     slow, fast = (train(notebook, SHUFFLED, rate) for rate in (0.1, 0.5))
@@ -117,8 +117,8 @@ def test_several_tasks_are_told_apart_and_a_confirmation_corrects_an_earlier_one
         train(notebook, RECORDED, 0.1)
     assert "name='0x" not in str(question.value)
 
-    with pytest.warns(UserWarning, match="has another optimizer, learning rate"):
-        assert train(notebook, RECORDED, 0.1, name=fast_id) == fast
+    with pytest.raises(InvalidRequest, match="has another optimizer, learning rate"):
+        train(notebook, RECORDED, 0.1, name=fast_id)
     with pytest.raises(InvalidRequest, match=listed.partition("This")[0]):
         train(notebook, RECORDED, 0.5)
     assert train(notebook, RECORDED, 0.1, name=slow_id) == train(notebook, RECORDED, 0.1) == slow
@@ -126,7 +126,7 @@ def test_several_tasks_are_told_apart_and_a_confirmation_corrects_an_earlier_one
     assert len(notebook.tasks) == 2
 
 
-def test_a_confirmed_id_fits_no_other_call_until_it_is_corrected(
+def test_a_wrong_id_is_corrected_and_its_task_goes_to_its_own_script(
     notebook: Notebook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     short, long = (train(notebook, SHUFFLED, epochs=epochs) for epochs in (1, 2))
@@ -136,8 +136,28 @@ def test_a_confirmed_id_fits_no_other_call_until_it_is_corrected(
     with pytest.raises(InvalidRequest, match="belongs to another training"):
         train(notebook, RECORDED, epochs=2, name=long_id)
     assert train(notebook, RECORDED, epochs=1, name=short_id) == train(notebook, RECORDED, epochs=1) == short
-    assert train(notebook, RECORDED, epochs=2, name=long_id) == long
+    with pytest.raises(InvalidRequest, match=f"task {long_id} "):
+        train(notebook, RECORDED, epochs=2)
+    assert train(notebook, RECORDED, epochs=2, name=long_id) == train(notebook, RECORDED, epochs=2) == long
     assert len(notebook.tasks) == 2
+
+
+@pytest.mark.thorough(except_cases=["None"])
+@pytest.mark.parametrize("name", [None, "mine"])
+def test_a_wrong_id_that_is_never_corrected_does_not_make_its_own_script_pay(
+    name: str | None, notebook: Notebook, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    paid = train(notebook, SHUFFLED, epochs=2, name=name)
+    (task,) = list_ids(notebook)
+    raise_compiler_version(monkeypatch)
+    train(notebook, RECORDED, epochs=1, name=task)
+
+    with pytest.raises(InvalidRequest, match=f"name='{task}' takes"):
+        train(notebook, RECORDED, epochs=2, name=name)
+    assert train(notebook, RECORDED, epochs=2, name=task) == paid
+    with pytest.raises(InvalidRequest, match="was confirmed for another call"):  # an id in an edited script
+        train(notebook, RECORDED, epochs=3, name=task)
+    assert len(notebook.tasks) == 1
 
 
 def test_the_id_of_a_later_call_confirms_its_loop(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,13 +17,13 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
 from solvent.ml.samples.global_generators import list_generator_texts
-from solvent.ml.submitter.errors import InvalidRequest, NothingTrained, TrainingDiffers
+from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.ml.submitter.train_call import call, model_origin
-from solvent.ml.submitter.train_call.reuse import named_seeds
-from solvent.ml.submitter.train_call.reuse.stored_tasks import FINGERPRINT_FILE
+from solvent.ml.submitter.train_call import call
+from solvent.ml.submitter.train_call.reuse.stored_tasks import FINGERPRINT_FILE, read_fingerprint, write_fingerprint
 from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.support.notebook import Notebook
+from tests.support.restarts import crashing_before_load, restart_process
 from tests.support.seeds import start_unseeded
 
 pytestmark = pytest.mark.extended
@@ -39,7 +39,7 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebo
 
 
 def build(seed: int | None = None) -> nn.Sequential:
-    """Return a model whose weights a task draws again."""
+    """Return a model with PyTorch's own first weights."""
     if seed is not None:
         torch.manual_seed(seed)
     return nn.Sequential(nn.Dropout(0.2), nn.Linear(3, 2))
@@ -65,6 +65,12 @@ def train(notebook: Notebook, model: nn.Module, data: Any = (X, Y), **keywords: 
     return digest_weights(model)
 
 
+def read_id(question: Exception) -> str:
+    """Return the task's id that a question suggests as ``name``."""
+    (task,) = re.findall(r"name='(0x\w+)'", str(question))
+    return str(task)
+
+
 @contextmanager
 def paying_as_0_6() -> Iterator[None]:
     """Ignore the script's seed in this block, and leave the fingerprints without what that release did not store."""
@@ -86,8 +92,10 @@ def test_a_seed_decides_the_bits_whatever_the_name_and_the_earlier_runs(notebook
 
     notebook.move_to("colleague")
     assert train(notebook, build(2), data, name="theirs") == second
+    with pytest.raises(InvalidRequest, match="If it differs only in its seed") as question:
+        train(notebook, build(1), data, name="theirs")
     with pytest.warns(TrainingDiffers, match="begun with the seed 2, and that holds: this call's seed 1 is not used"):
-        assert train(notebook, build(1), data, name="theirs") == second
+        assert train(notebook, build(1), data, name=read_id(question.value)) == second
     with pytest.raises(InvalidRequest, match="belongs to another training"):
         train(notebook, build(1), data, name="theirs", steps=4)
     assert len(notebook.tasks) == 3
@@ -102,9 +110,10 @@ def test_a_name_resumes_uploaded_weights_under_a_fresh_seed_and_a_new_name_train
         build(seed)
         return train(notebook, build_uploaded(), RECORDED, name=name)
 
-    first = script(seeds[0], "mine")
+    with crashing_before_load():
+        script(seeds[0], "mine")
     with pytest.warns(TrainingDiffers, match="that holds"):
-        assert script(seeds[1], "mine") == first
+        first = script(seeds[1], "mine")
     printed = capsys.readouterr().out
     assert "other initial weights" in printed
     assert "sets no seed" not in printed
@@ -115,21 +124,21 @@ def test_a_name_resumes_uploaded_weights_under_a_fresh_seed_and_a_new_name_train
 @pytest.mark.thorough
 def test_a_named_script_that_draws_its_own_data_is_told_the_seed_that_resumes_it(notebook: Notebook) -> None:
     def script(seed: int) -> str:
-        named_seeds._HELD.clear()  # as in a new process
         model = build(seed)
         rows = torch.randperm(16)[:12]
         return train(notebook, model, (X[rows], Y[rows]), name="split")
 
-    first = script(1)
+    with crashing_before_load():
+        script(1)
     with pytest.raises(InvalidRequest, match="set the seed 1 to resume"):
         script(2)
-    assert script(1) == first
+    script(1)
     assert len(notebook.tasks) == 1
 
 
 def train_loop(notebook: Notebook, seeds: list[int], name: str = "mine") -> list[str]:
     """Run a script that sets one of the ``seeds`` before each call."""
-    named_seeds._HELD.clear()  # as in a new process
+    restart_process()
     model = build(seeds[0])
     results = []
     for seed in seeds:
@@ -140,40 +149,43 @@ def train_loop(notebook: Notebook, seeds: list[int], name: str = "mine") -> list
 
 @pytest.mark.thorough
 def test_a_named_loop_keeps_its_first_seed_for_paid_and_unpaid_calls(notebook: Notebook) -> None:
-    train_loop(notebook, [1, 1])
+    with crashing_before_load(earlier_loads=1):
+        train_loop(notebook, [1, 1])
     with pytest.warns(TrainingDiffers, match="begun with the seed 1"):
         resumed = train_loop(notebook, [2, 2, 2])
-    with pytest.warns(TrainingDiffers, match="begun with the seed 1"):
-        assert train_loop(notebook, [3, 3, 3]) == resumed
+    with pytest.raises(InvalidRequest, match="belongs to another training"):
+        train_loop(notebook, [3, 3, 3])
     assert len(notebook.tasks) == 3
     assert train_loop(notebook, [1, 1, 1], "uninterrupted") == resumed
 
 
 @pytest.mark.thorough
 def test_a_named_loop_that_seeds_each_call_keeps_each_seed(notebook: Notebook) -> None:
-    first = train_loop(notebook, [1, 2])
-    assert train_loop(notebook, [1, 2]) == first
+    with crashing_before_load(earlier_loads=1):
+        train_loop(notebook, [1, 2])
     with pytest.warns(TrainingDiffers, match="that holds"):
-        assert train_loop(notebook, [7, 8]) == first
+        first = train_loop(notebook, [7, 8])
+    assert train_loop(notebook, [1, 2]) == first
+    with pytest.raises(InvalidRequest, match="belongs to another training"):
+        train_loop(notebook, [7, 8])
     assert len(notebook.tasks) == 2
     assert train_loop(notebook, [1, 1], "one seed")[1] != first[1]
 
 
 @pytest.mark.thorough
-def test_a_named_loop_of_0_6_resumes_under_fresh_seeds(notebook: Notebook) -> None:
-    with paying_as_0_6():
-        paid = train_loop(notebook, [1, 1])
+def test_a_named_loop_of_0_6_resumes_under_a_fresh_seed(notebook: Notebook) -> None:
+    with paying_as_0_6(), crashing_before_load(earlier_loads=1):
+        train_loop(notebook, [1, 1])
     with pytest.warns(TrainingDiffers):
-        resumed = [train_loop(notebook, [seed] * 3) for seed in (2, 3)]
-    assert resumed[0] == resumed[1]
-    assert resumed[0][:2] == paid
+        train_loop(notebook, [2, 2, 2])
     assert len(notebook.tasks) == 3
 
 
 def test_the_seed_of_a_task_is_the_same_in_every_release_unless_the_request_has_one(notebook: Notebook) -> None:
     train(notebook, build(0))
     request = replace(notebook.terms["request"], seed=5)
-    assert train(notebook, build(0), request=request) == train(notebook, build(1), request=request)
+    drawn = [train(notebook, build(seed), request=request, reinitialize=True) for seed in (0, 1)]
+    assert drawn[0] == drawn[1]
     assert [spec.seed for spec in notebook.tasks.values()] == [3243331418946818215, 5]
 
 
@@ -206,18 +218,78 @@ def test_neither_training_nor_finding_a_model_advances_a_generator(notebook: Not
         train(notebook, model, data, validation=(X, Y), compare=True)
         assert [generator.read() for generator in list_generator_texts([])] == before
     torch.rand(1)
-    with pytest.warns(NothingTrained):
+    with pytest.raises(InvalidRequest, match="already holds the result"):
         train(notebook, model, data)
     assert len(notebook.tasks) == 1
 
 
-def test_an_unseeded_script_is_told_whose_model_it_gets(notebook: Notebook, capsys: pytest.CaptureFixture[str]) -> None:
-    first = train(notebook, build())
+@pytest.mark.thorough(except_cases=["False-None"])
+@pytest.mark.parametrize("name", [None, "mine"])
+@pytest.mark.parametrize("reinitialize", [False, True])
+def test_an_unseeded_script_resumes_after_a_crash_and_then_asks(
+    name: str | None, reinitialize: bool, notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def script(process: int, name: str | None) -> str:
+        start_unseeded(process)
+        restart_process()
+        return train(notebook, build(), name=name, reinitialize=reinitialize)
+
+    with crashing_before_load():
+        script(1, name)
     assert "sets no seed" not in capsys.readouterr().out
-    start_unseeded(1)
-    assert train(notebook, build()) == first
+    first = script(2, name)
     assert "sets no seed, so it gets the earlier call's model" in capsys.readouterr().out
-    assert train(notebook, build(1)) != first
+    with pytest.raises(InvalidRequest, match="from other initial weights") as question:
+        script(3, name)
+    assert script(4, read_id(question.value)) == first
+    assert len(notebook.tasks) == 1
+    assert script(5, "new") != first
+
+
+def test_an_unseeded_copy_of_the_same_weights_asks_only_in_the_same_process(notebook: Notebook) -> None:
+    members = [build_pretrained(0) for _ in range(3)]
+    start_unseeded(0)
+    first = train(notebook, members[0])
+    with pytest.raises(InvalidRequest, match="this process has already loaded"):
+        train(notebook, members[1])
+    restart_process()
+    assert train(notebook, members[2]) == first
+
+
+def test_a_name_does_not_give_its_model_to_other_pretrained_weights(notebook: Notebook) -> None:
+    train(notebook, build_pretrained(0), name="mine")
+    other = build_pretrained(0)
+    nn.init.zeros_(other[1].weight)
+    with pytest.raises(InvalidRequest, match="from other initial weights"):
+        train(notebook, other, name="mine")
+    assert len(notebook.tasks) == 1
+
+
+def test_kept_and_reinitialized_weights_are_two_trainings(notebook: Notebook) -> None:
+    def script() -> list[str]:
+        return [train(notebook, build(0), reinitialize=flag) for flag in (False, True)]
+
+    kept, drawn = script()
+    assert kept != drawn
+    assert script() == [kept, drawn]
+    with pytest.raises(InvalidRequest, match="finds no trainable weights"):
+        train(notebook, build_pretrained(0), reinitialize=True)
+    assert len(notebook.tasks) == 2
+
+
+@pytest.mark.thorough(except_cases=["None"])
+@pytest.mark.parametrize("seed", [0, None])
+def test_a_script_gets_the_model_that_0_7_drew_for_it(
+    seed: int | None, notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    paid = train(notebook, build(seed), reinitialize=True)
+    (task_id,) = notebook.tasks
+    write_fingerprint(tasks_folder() / task_id.hex(), replace(read_fingerprint(task_id), version=3, reinitializes=None))
+    for _ in range(2):
+        restart_process()
+        assert train(notebook, build(seed)) == paid
+        assert "as with reinitialize=True" in capsys.readouterr().out
+    assert len(notebook.tasks) == 1
 
 
 @pytest.mark.thorough
@@ -238,17 +310,17 @@ def test_a_script_that_seeds_after_building_its_model_does_not_pay_at_each_resta
 ) -> None:
     def script(process: int, **keywords: Any) -> str:
         start_unseeded(process)
-        model_origin._EVER_LOADED.clear()
+        restart_process()
         model = build()
         torch.manual_seed(0)
         torch.rand(draws)
         return train(notebook, model, **keywords)
 
     first = script(1)
-    with pytest.raises(InvalidRequest, match="from other initial weights"):
+    with pytest.raises(InvalidRequest, match="from other initial weights") as question:
         script(2)
     with pytest.warns(TrainingDiffers, match="set the seed right before you build the model"):
-        assert script(2, name="Sequential") == first
+        assert script(2, name=read_id(question.value)) == first
 
 
 def test_a_seeded_loop_trains_again_under_a_new_name_and_finds_its_own_tasks(notebook: Notebook) -> None:
@@ -278,7 +350,7 @@ def test_a_task_of_0_6_is_found_by_its_start_and_asked_about_under_a_borrowed_se
     assert capsys.readouterr().out.count("It was trained with a random seed") == 5
     assert len(notebook.tasks) == 2
 
-    longer = train(notebook, build(3), RECORDED, steps=4)
+    longer = train(notebook, build(3), RECORDED, steps=4, name="longer")
     notebook.move_to("colleague")
     assert train(notebook, build(3), RECORDED, steps=4) == longer
 
@@ -294,12 +366,12 @@ def test_a_task_of_an_earlier_release_is_one_model_of_a_sweep(notebook: Notebook
 
 
 @pytest.mark.thorough
-def test_a_second_seed_that_gets_a_task_of_0_6_is_warned(notebook: Notebook) -> None:
+def test_a_second_seed_does_not_get_a_task_of_0_6(notebook: Notebook) -> None:
     with paying_as_0_6():
         paid = train(notebook, build_pretrained(1))
     assert train(notebook, build_pretrained(1)) == paid
-    with pytest.warns(TrainingDiffers, match="has the seed 2, but gets the model of 'Sequential'"):
-        assert train(notebook, build_pretrained(2)) == paid
+    with pytest.raises(InvalidRequest, match="or with another seed"):
+        train(notebook, build_pretrained(2))
 
 
 @pytest.mark.thorough

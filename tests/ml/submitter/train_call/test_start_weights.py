@@ -30,6 +30,7 @@ from solvent.ml.training import hashing
 from solvent.ml.training.bundle import START_FILE
 from solvent.ml.training.weights.weight_cache import cache_folder, list_shared
 from tests.support.notebook import Notebook
+from tests.support.restarts import restart_process
 from tests.support.seeds import start_unseeded
 
 X = torch.arange(16 * 200).reshape(16, 200) ** 2 % 89 / 64
@@ -95,6 +96,7 @@ def test_the_start_of_a_fingerprint_of_0_4_0_is_recognised(notebook: Notebook, m
     other[0].weight.data.mul_(2)
     with pytest.raises(InvalidRequest, match="from other initial weights"):
         train(notebook, other)
+    restart_process()
     train(notebook, build())
     assert list(notebook.tasks) == [task_id]
 
@@ -145,7 +147,7 @@ def test_a_paid_call_is_repeated_after_its_frozen_weights_are_pruned(notebook: N
     assert prune_weights(0) == model[0].weight.nbytes
 
     with pytest.warns(NothingTrained):
-        train(notebook, model)
+        train(notebook, model, name=f"0x{next(iter(notebook.tasks)).hex()}")
     assert len(notebook.tasks) == 1
 
 
