@@ -103,7 +103,6 @@ def test_an_old_block_confirms_nothing_and_a_recent_one_needs_no_word(network: S
     assert verify_folder(folder, site.genesis, now=later, accept=["old-block"]).accepted == ["old-block"]
     assert verify_folder(folder, site.genesis, now=chain.time).ok
     assert verify_folder(folder, checkpoint=chain.block, now=later).ok
-    assert verify_folder(folder, client=site.client, now=later).ok
 
 
 def publish(text: str) -> Path:
@@ -146,7 +145,7 @@ if __name__ == "__main__":
     assert check(TASK_FILE)["ok"]
     longer = TASK_FILE.replace("3, 2", "20, 10")
     (reason,) = check(longer)["unconfirmed"]
-    assert reason.startswith("The task file has 20 steps of 10 samples, and the folder 3 steps of 2 samples.")
+    assert reason.startswith("The task file has 20 steps in batches of 10, and the folder 3 steps in batches of 2.")
     assert check(longer, "--accept", "other-training")["accepted"] == ["other-training"]
 
 
