@@ -164,8 +164,11 @@ test-browser: $(DEV)  ## Test the explorer in Chromium
 	@command -v chromium >/dev/null && command -v chromedriver >/dev/null || { echo "No browser, so nothing was tested: apt-get install chromium chromium-driver"; exit 1; }
 	$(AS_USERS) $(PYTEST) -n 2 -m "not slow$(AND_TIER)" tests/explorer
 
-test-page: $(DEV) $(FINETUNING) verifier-page  ## Test the verification page and its kernels in Chromium
-	$(PYTEST) -n 2 --dist loadfile tests/web
+test-page: export PATH := $(PATH):$(CURDIR)/build/geckodriver/bin
+test-page: $(DEV) $(FINETUNING) verifier-page  ## Test the verification page in Chromium and Firefox; installs geckodriver from conda-forge
+	@command -v geckodriver >/dev/null || $(CONDA) create --quiet --yes --prefix $(CURDIR)/build/geckodriver --channel conda-forge geckodriver || \
+		echo "NOT RUN: the tests in Firefox, because they need geckodriver: put it on the PATH, or install micromamba or conda."
+	$(PYTEST) -n 2 --dist loadfile tests/web $$(command -v geckodriver >/dev/null || echo --ignore tests/web/test_firefox.py)
 
 test-clients: $(DEV)  ## Test the JavaScript package and third-party JSON-RPC clients against a node
 	@command -v node >/dev/null && command -v npm >/dev/null || { echo "No Node.js, so nothing in JavaScript was tested: apt-get install nodejs npm"; exit 1; }

@@ -10,12 +10,14 @@ from typing import TYPE_CHECKING
 
 from solvent.certificates import InvalidCertificate, NotChecked, Verified, verify_folder
 from solvent.certificates.claims import COMPUTATION, TRAINING, WEIGHTS, Standing, decide_verdict
+from solvent.certificates.evidence import quote
 from solvent.certificates.findings import Findings
 from solvent.certificates.folder import INPUTS_FOLDER
 from solvent.certificates.standings import has_training, is_fine_tuned
 from solvent.certificates.verifying import verify_unanchored
 from solvent.client import Client
 from solvent.errors import BadAddress, ClientError
+from solvent.ml.certificates.reader_base import suggest_base
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
@@ -49,7 +51,7 @@ class Verification:
         """What follows the title: the scope of a verified folder, or why it is not confirmed, and what was accepted."""
         if self.verified is None:
             return ""
-        clauses = _describe_scope(self.verified) if self.verified.ok else _describe_doubts(self.findings)
+        clauses = _describe_scope(self.verified) if self.verified.ok else _describe_doubts(self.verified)
         summaries = dict.fromkeys(f"{one.name} ({one.summary})" for one in self.findings.accepted)
         return "; ".join([*clauses, *([f"you accepted {', '.join(summaries)}"] if summaries else [])])
 
@@ -74,8 +76,18 @@ def _describe_scope(verified: Verified) -> Iterator[str]:
         yield "a score is the publisher's word"
 
 
-def _describe_doubts(findings: Findings) -> Iterator[str]:
+def describe_missing_base(verified: Verified) -> str:
+    """Return the clause that asks for the base model of a replay."""
+    name = suggest_base(verified, has_tried_replay=True)
+    return "the replay needs the base model" + (f" {quote(name)}" if name else ", which the folder does not name")
+
+
+def _describe_doubts(verified: Verified) -> Iterator[str]:
+    findings = verified.findings
     summaries = dict.fromkeys(objection.summary for objection in findings.unaccepted)
+    if findings.lacks_base:
+        yield from (describe_missing_base(verified), *summaries)
+        return
     yield from summaries
     if not findings.is_anchored and findings.unreplayed:
         yield "without a chain that you trust, only a complete replay can verify it"

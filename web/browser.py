@@ -1,4 +1,4 @@
-"""Serving a built site on this machine and driving it in Chromium, for its tests and its benchmark."""
+"""Serving a built site on this machine and driving it in a browser, for its tests and its benchmark."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
+from selenium.webdriver import Firefox, FirefoxOptions, FirefoxService
 from selenium.webdriver.chrome.options import Options
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.chrome.webdriver import WebDriver
@@ -29,6 +30,7 @@ FLAGS = (
     "--no-proxy-server",
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 )
+FIREFOX_PREFERENCES = {"network.proxy.type": 0, "network.dns.disabled": True, "ui.prefersReducedMotion": 1}
 
 
 class _QuietHandler(SimpleHTTPRequestHandler):
@@ -67,6 +69,24 @@ def open_chromium(*extra_flags: str) -> Iterator[WebDriver]:
         driver.set_script_timeout(SCRIPT_SECONDS)
         connection: Any = driver.command_executor
         connection.client_config.timeout = SCRIPT_SECONDS
+        yield driver
+
+
+@contextmanager
+def open_firefox() -> Iterator[Firefox]:
+    """Start a headless Firefox that reaches only this machine."""
+    browser = shutil.which("firefox-esr")
+    driver_program = shutil.which("geckodriver")
+    if browser is None or driver_program is None:
+        raise FileNotFoundError(
+            "Firefox or its driver is missing: apt-get install firefox-esr, and put geckodriver on the PATH"
+        )
+    options = FirefoxOptions()
+    options.binary_location = browser
+    options.add_argument("-headless")
+    for name, value in FIREFOX_PREFERENCES.items():
+        options.set_preference(name, value)
+    with Firefox(options, FirefoxService(driver_program, port=reserve_port())) as driver:
         yield driver
 
 

@@ -1,4 +1,4 @@
-"""Tests of the built verification page in Chromium: `make test-page`."""
+"""Tests of the built verification page in Chromium and Firefox: `make test-page`."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def one_page(site: Path, requests: list[str]) -> Iterator[Page]:
 @pytest.fixture
 def page(one_page: Page, site: Path, requests: list[str]) -> Iterator[Page]:
     """The page with the engine of earlier tests. It must request only its own files, and log no error."""
-    one_page.fill(genesis="", segments="", allow="")
+    one_page.fill(genesis="", segments="", allow="", accept="")
     yield one_page
     origin = "/".join(one_page.url.split("/")[:3])
     own = {f"GET {one_page.url}{path.relative_to(site)}" for path in site.rglob("*")}
@@ -70,6 +70,16 @@ def settled_original(tmp_path_factory: pytest.TempPathFactory) -> Inputs:
 @pytest.fixture
 def settled(settled_original: Inputs, tmp_path: Path) -> Inputs:
     return settled_original.copy_to(tmp_path / "model")
+
+
+@pytest.fixture(scope="session")
+def scored_original(tmp_path_factory: pytest.TempPathFactory) -> Inputs:
+    return folders.train_and_score(tmp_path_factory.mktemp("scored"))
+
+
+@pytest.fixture
+def scored(scored_original: Inputs, tmp_path: Path) -> Inputs:
+    return scored_original.copy_to(tmp_path / "model")
 
 
 @pytest.fixture(scope="session")

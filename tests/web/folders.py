@@ -15,6 +15,7 @@ import pytest
 from click.testing import CliRunner
 
 import solvent
+from solvent.certificates.objections import AGAINST_WITNESSES, DEVELOPMENT
 from solvent.certificates.verifying import verify_unanchored
 from solvent.cli.verify import command
 from solvent.ml.training.saved_models import input_files
@@ -46,6 +47,7 @@ class Inputs:
     replay: str = ""
     base: Path | None = None
     allow: tuple[str, ...] = ()
+    accept: tuple[str, ...] = ()
 
     def copy_to(self, folder: Path) -> Inputs:
         return replace(self, folder=shutil.copytree(self.folder, folder))
@@ -54,6 +56,7 @@ class Inputs:
         """Return the command's JSON."""
         options = [("--genesis", self.genesis), ("--replay", self.replay), ("--base", self.replay and self.base)]
         options += [("--allow", name) for name in self.allow]
+        options += [("--accept", name) for name in self.accept]
         words = [str(word) for option in options if option[1] for word in option]
         arguments = [str(self.folder), *words, "--threads", "1", "--json"]
         document: dict[str, Any] = json.loads(CliRunner().invoke(command, arguments, catch_exceptions=False).stdout)
@@ -80,7 +83,18 @@ def settle_classifier(home: Path) -> Inputs:
     training = (model, nn.CrossEntropyLoss(), torch.optim.Adam(model.parameters(), lr=0.01), "mnist")
     with pytest.MonkeyPatch.context() as patches, closing(Notebook(home, patches)) as notebook:
         solvent.train(*training, steps=625, certify=home / "model", include_data=True, **notebook.terms)
-    return Inputs(home / "model", "0x" + notebook.site.genesis.hex())
+    return Inputs(home / "model", "0x" + notebook.site.genesis.hex(), accept=(DEVELOPMENT,))
+
+
+def train_and_score(home: Path) -> Inputs:
+    """Certify a training of several tasks, and a score of it, with their rows."""
+    from tests.finetuning.claims.verdicts import publish
+    from tests.finetuning.claims.worlds import open_lab
+
+    with open_lab(home) as lab:
+        world = lab.world("continued", HONEST)
+        folder = publish(world, Case("continued"), home / "model")
+        return Inputs(folder, world.site.genesis.hex(), "all")
 
 
 def generate_claims(home: Path) -> dict[int, Inputs]:
@@ -104,6 +118,7 @@ def generate_claims(home: Path) -> dict[int, Inputs]:
                 case.options.replay,
                 lab.place(world.published) / scripts.BASE if has_base else None,
                 tuple(list_allowed(world, case)),
+                AGAINST_WITNESSES if case.seed % 3 else (),
             )
     return generated
 
@@ -138,7 +153,7 @@ def train_lora(home: Path) -> tuple[Inputs, list[float]]:
         solvent.train(trainer, certify="adapter", include_data=True, **notebook.terms)
     _leave_out_base(home / "adapter")
     losses = [entry["loss"] for entry in trainer.state.log_history if "loss" in entry]
-    return Inputs(home / "adapter", notebook.site.genesis.hex(), "all", home / "base"), losses
+    return Inputs(home / "adapter", notebook.site.genesis.hex(), "all", home / "base", accept=(DEVELOPMENT,)), losses
 
 
 def _leave_out_base(folder: Path) -> None:

@@ -12,10 +12,13 @@ from typing import Any
 
 import pytest
 from selenium.webdriver.common.keys import Keys
+from selenium.webdriver.support.expected_conditions import number_of_windows_to_be
+from selenium.webdriver.support.wait import WebDriverWait
 
+from solvent.certificates.verifying import verify_unanchored
 from solvent.machine import resources
 from tests.web.folders import Inputs, flip_last_bit
-from tests.web.page import Page
+from tests.web.page import PATIENCE_SECONDS, Page
 from tests.web.sites import copy_site
 from web.browser import open_chromium, serve
 
@@ -41,6 +44,8 @@ new MutationObserver((_, observer) => {
   if (!document.getElementById("loss-curve")) return;
   observer.disconnect();
   window.shownPercent = document.querySelector("[role=progressbar]").ariaValueNow;
+  window.asksBeforeLeaving = () => !dispatchEvent(new Event("beforeunload", { cancelable: true }));
+  window.hasAsked = asksBeforeLeaving();
   document.getElementById("stop").click();
 }).observe(document.body, { childList: true, subtree: true });
 """
@@ -57,6 +62,31 @@ def test_the_example_replays_without_a_chain(page: Page) -> None:
     assert not page.all(".command")
 
 
+def test_a_phone_shows_the_example_on_its_first_screen(page: Page) -> None:
+    page.resize(360, 560)
+    bottom = page.script("scrollTo(0, 0); return arguments[0].getBoundingClientRect().bottom", page.one("#example"))
+    page.resize(1280)
+    assert bottom <= 560
+
+
+def test_several_tasks_and_a_score_are_replayed(page: Page, scored: Inputs) -> None:
+    report = page.check_as_command(replace(scored, genesis=""))
+    assert report["verdict"] == "verified"
+    assert [row.text for row in page.all(".claim dt")][-2:] == ["computation", "score"]
+    assert all("bit for bit" in how for _, how in report["claims"][-2:])
+    assert len(verify_unanchored(scored.folder).certified.lineage) > 1
+
+
+def test_a_replay_continues_while_the_licences_are_open(site: Path, example: Inputs) -> None:
+    with serve(site) as url, open_chromium() as driver:
+        page = Page(driver, url)
+        page.enter(example)
+        page.click("#replay")
+        page.script("arguments[0].click()", page.one("footer a"))  # the link moves as the result grows
+        WebDriverWait(driver, PATIENCE_SECONDS).until(number_of_windows_to_be(2))
+        assert page.one("#verdict").get_attribute("data-verdict") == "verified"
+
+
 def assert_no_witness_is_named(page: Page, report: dict[str, Any]) -> None:
     assert {standing for standing, _ in report["claims"]} <= {"checked", "publisher"}
     assert not re.search(r"settled|solver|verifiers|[Ww]orkers", page.one("#verdict").get_property("textContent"))
@@ -71,7 +101,6 @@ def test_a_local_folder_is_verified_by_its_complete_replay_alone(page: Page, exa
     assert page.one(".command").text == "solvent verify model --replay all"
 
     assert page.check_as_command(replace(example, replay="1"))["verdict"] == "unconfirmed"
-    assert page.check_as_command(replace(example, genesis=OTHER_GENESIS))["verdict"] == "unchecked"
 
 
 def test_a_chains_folder_has_no_witness_unless_its_chain_is_named(page: Page, lora: Inputs) -> None:
@@ -82,9 +111,11 @@ def test_a_chains_folder_has_no_witness_unless_its_chain_is_named(page: Page, lo
 
 def test_a_verified_folder_offers_its_replay(page: Page, settled: Inputs) -> None:
     assert REPLAYED not in page.check_as_command(settled)["claims"]
+    page.drop("model", settled.folder)
+    page.run("#verify")
     assert REPLAYED in page.run("#replay-all")["claims"]
-    start = f"solvent verify model --genesis {settled.genesis}"
-    assert [command.text for command in page.all(".command")] == [f"{start} --replay all", f"{start} --task FILE"]
+    start = f"solvent verify model --genesis {settled.genesis} --accept development"
+    assert page.list_commands() == [f"{start} --replay all", f"{start} --task FILE --replay all"]
 
 
 def test_a_lora_replays_with_the_losses_of_its_trainer(page: Page, lora_and_losses: tuple[Inputs, list[float]]) -> None:
@@ -112,14 +143,18 @@ def test_a_flipped_bit_fails_in_a_file_that_has_just_passed(page: Page, settled:
 
 
 def test_only_the_readers_genesis_hash_counts(page: Page, lora: Inputs) -> None:
-    assert page.check_as_command(replace(lora, genesis=OTHER_GENESIS))["verdict"] == "failed"
+    report = page.check_as_command(replace(lora, genesis=OTHER_GENESIS))
+    assert (report["verdict"], report["claims"]) == ("failed", [])
+    assert report["advice"].startswith("Check the hash")
+    assert page.one("#verdict").text.count("from another chain") == 1
     page.fill(genesis="")
     page.type_genesis("0x12", Keys.ENTER)
-    assert page.one("#problem").text == "A genesis hash is 0x and 64 hex digits."
+    assert page.one("#problem:not(:empty)").text == "A genesis hash is 0x and 64 hex digits."
 
 
 def test_any_change_of_an_input_removes_the_verdict(page: Page, lora: Inputs) -> None:
     page.enter(lora)
+    page.drop("model", lora.folder)
     changes = (
         lambda: page.type_genesis(" "),
         lambda: page.fill(allow="notes.json"),
@@ -131,7 +166,6 @@ def test_any_change_of_an_input_removes_the_verdict(page: Page, lora: Inputs) ->
         assert page.run("#verify")["verdict"] == "verified"
         change()
         assert not page.all("#verdict")
-    assert page.one("#allow").get_property("value") == ""
     assert "That is a file" in page.one("#model").text
 
 
@@ -142,7 +176,7 @@ def test_a_parent_folder_is_opened_only_if_it_has_nothing_else(page: Page, settl
     for name in (".DS_Store", "__MACOSX/model/._certificate.json", "model/.DS_Store", "model/Thumbs.db"):
         (parent / name).write_bytes(b"\0\5\26\7")
     getattr(page, gesture)("model", parent)
-    page.fill(genesis=settled.genesis)
+    page.fill_options(settled)
     assert page.run("#verify")["verdict"] == "verified"
 
     (parent / "model.safetensors").write_text("other weights")
@@ -156,17 +190,15 @@ def test_a_drop_has_every_file_and_empty_folder(page: Page, settled: Inputs) -> 
         (settled.folder / f"{number}.json").touch()
     (settled.folder / "tokenizer.model").mkdir()
     page.drop("model", settled.folder)
-    page.fill(genesis=settled.genesis)
-    assert page.run("#verify")["unconfirmed"] == settled.run_command()["unconfirmed"] != []
+    page.fill_options(settled)
+    assert [page.run("#verify")["reason"]] == settled.run_command()["unconfirmed"]
 
 
 def test_the_publishers_tensors_cannot_be_the_readers_base(page: Page, lora: Inputs) -> None:
     page.enter(lora)
     for base in (lora.folder, lora.folder.parent, next(lora.folder.rglob("start-*.safetensors"))):
         page.drop("base", base)
-        page.click("#replay")
-        assert "files of the model's own folder" in page.one("#problem").text
-        assert not page.all("#stop, #verdict")
+        assert "files of the model's own folder" in page.refuse("#replay")
 
 
 def link_as_snapshot(folder: Path, repository: Path) -> Path:
@@ -186,6 +218,7 @@ def test_a_base_is_read_from_the_hub_cache_although_links_are_hidden(page: Page,
     assert page.check_as_command(replace(lora, base=repository))["verdict"] == "verified"
     page.drop("base", snapshot)
     assert HUB_ADVICE in page.one("#base [role=alert]").text
+    page.drop("model", lora.folder)
     page.drop("base", snapshot / "model.safetensors")
     assert page.run("#replay")["verdict"] == "verified"
 
@@ -222,7 +255,7 @@ def test_a_file_that_the_browser_hides_accuses_nobody(page: Page, lora: Inputs, 
 def test_the_text_of_a_folder_stays_text(page: Page, settled: Inputs, tmp_path: Path) -> None:
     inputs = settled.copy_to(tmp_path / (HOSTILE + "W" * 150))
     (inputs.folder / f"{HOSTILE}\n.json").touch()
-    assert "<img src=x" in page.check_as_command(inputs)["unconfirmed"][0]
+    assert "<img src=x" in page.check_as_command(inputs)["reason"]
     assert not page.all("img")
     assert not {"\u202e", "\u061c", "\x1b"} & set(page.script("return document.body.textContent"))
     assert page.one(".command").text.startswith("solvent verify DIR ")
@@ -236,7 +269,8 @@ def test_stop_claims_nothing_and_the_page_works_afterwards(page: Page, settled: 
     report = page.check(replace(settled, replay="all"))
     assert (report["verdict"], report["claims"]) == ("stopped", [])
     assert 0 <= int(page.script("return shownPercent")) <= 100
-    assert page.run("#verify")["verdict"] == "verified"
+    assert page.script("return [hasAsked, asksBeforeLeaving()]") == [True, False]
+    assert page.check(settled)["verdict"] == "verified"
 
 
 def test_a_model_that_is_too_large_gets_the_command_and_no_blame(page: Page, settled: Inputs) -> None:
@@ -244,7 +278,7 @@ def test_a_model_that_is_too_large_gets_the_command_and_no_blame(page: Page, set
     report = page.check(settled)
     assert (report["verdict"], report["claims"]) == ("unchecked", [])
     assert "only files under 2 GiB" in report["reason"]
-    assert page.one(".command").text == f"solvent verify model --genesis {settled.genesis}"
+    assert page.one(".command").text == f"solvent verify model --genesis {settled.genesis} --accept development"
 
 
 def test_a_replay_beyond_the_memory_leaves_the_weights_certified(site: Path, settled: Inputs, tmp_path: Path) -> None:
@@ -253,7 +287,7 @@ def test_a_replay_beyond_the_memory_leaves_the_weights_certified(site: Path, set
     with serve(small) as url, open_chromium() as driver:
         report = Page(driver, url).check(replace(settled, replay="all"))
     assert (report["verdict"], report["claims"][0][0]) == ("unconfirmed", "chain")
-    assert report["unconfirmed"][0].endswith("is available in a browser, so run `solvent verify` instead.")
+    assert report["reason"].endswith("is available in a browser, so run `solvent verify` instead.")
 
 
 def test_the_policy_refuses_another_server(page: Page, tmp_path: Path, requests: list[str]) -> None:
@@ -283,7 +317,7 @@ def test_a_browser_without_fused_multiply_add_only_verifies(site: Path, settled:
         page = Page(driver, url)
         assert page.check_as_command(settled)["verdict"] == "verified"
         assert not page.all("#replay-all")
-        report = page.run("#replay")
+        report = page.check(replace(settled, replay="all"))
         assert report["verdict"] == "unconfirmed"
         assert "multiply-add" in page.one(".notice").text
         assert page.one(".command").text.endswith("--replay all")

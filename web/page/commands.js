@@ -7,11 +7,12 @@ function shellWord(name, placeholder) {
 }
 
 /** `solvent verify` for a check's inputs, with these options in place of its replay's. */
-export function commandWith({ model, base, genesis, allow }, options) {
+export function commandWith({ model, base, genesis, allow, accept }, options) {
   const words = ["solvent", "verify", shellWord(model.name, "DIR")];
   if (genesis) words.push("--genesis", genesis);
   for (const name of allow) words.push("--allow", shellWord(name, "NAME"));
-  for (const word of options) words.push(base && words.at(-1) === "--base" ? shellWord(base.name, "BASE") : word);
+  for (const name of accept) words.push("--accept", shellWord(name, "NAME"));
+  for (const word of options) words.push(words.at(-1) === "--base" ? shellWord(base?.name ?? word, "BASE") : word);
   return words.join(" ");
 }
 

@@ -46,6 +46,11 @@ export class FolderField {
     return Boolean(this.folder);
   }
 
+  /** Take the folder as it is now, where the browser allows that. */
+  async refresh() {
+    if (this.folder?.listAgain) await this.load(this.folder.listAgain());
+  }
+
   clear() {
     this.#set({});
   }

@@ -1,12 +1,16 @@
 // Folders from the picker, a drop or the example. One is `{name, entries}`, and an entry `{path, file}`. The `file` of an
 // empty subfolder is null. A single file, which can be a base model, also has `isFile`.
+// A folder on the disk has the time `listedAt`. Only a dropped one has `listAgain`: the picker gives just a list of files.
 
 const CERTIFICATE = "certificate.json";
 const WEIGHTS_SUFFIX = ".safetensors";
 /** The Hugging Face cache has its files here, unless they came through Xet: then these too are symbolic links. */
 const HUB_BLOB = /(^|\/)blobs\/[0-9a-f]{40,64}$/;
-const HUB_ADVICE =
-  "It hides the symbolic links of the Hugging Face cache. To get a copy without them, run: hf download NAME --local-dir DIR";
+/** The names of a repository in that cache, of its folder of snapshots, and of a snapshot. */
+const HUB_FOLDER = /^(models--.+|snapshots|[0-9a-f]{40})$/;
+const HUB_ADVICE = "To get a copy without links, run: hf download NAME --local-dir DIR";
+const ARCHIVE = /\.(zip|tar|tgz|7z|rar|tar\.\w+)$/i;
+const OTHER_WEIGHTS = /(model[^/]*\.bin|\.(pt|pth|ckpt|gguf|h5|msgpack|onnx))$/i;
 const MAX_ENTRIES = 100_000;
 /** What Finder and Explorer leave beside a folder that they have unpacked. */
 const LITTER = /^__MACOSX(\/|$)|(^|\/)(\.DS_Store|desktop\.ini|Thumbs\.db)$/i;
@@ -22,7 +26,8 @@ export function readPicked(files) {
   if (!files.length) return { name: "", entries: [] };
   requireFew(files);
   const [name] = files[0].webkitRelativePath.split("/");
-  return { name, entries: files.map((file) => ({ path: file.webkitRelativePath.slice(name.length + 1), file })) };
+  const entries = files.map((file) => ({ path: file.webkitRelativePath.slice(name.length + 1), file }));
+  return { name, entries, listedAt: new Date() };
 }
 
 const openFile = (entry) => new Promise((resolve, reject) => entry.file(resolve, reject));
@@ -47,15 +52,44 @@ async function collect(directory, prefix, entries) {
   }
 }
 
+async function listFolder(directory) {
+  const folder = { name: directory.name, entries: [], listedAt: new Date(), listAgain: () => listFolder(directory) };
+  await collect(directory, "", folder.entries);
+  return folder;
+}
+
 /** Call this within the drop event: its items are gone afterwards. */
 export async function readDropped(transfer) {
   const items = [...transfer.items].map((item) => item.webkitGetAsEntry()).filter(Boolean);
   if (items.length !== 1) throw new FolderError("Drop one whole folder, not the files in it.");
   const [{ name, isFile }] = items;
-  if (isFile) return { name, isFile, entries: [{ path: name, file: transfer.files[0] }] };
-  const entries = [];
-  await collect(items[0], "", entries);
-  return { name, entries };
+  return isFile ? { name, isFile, entries: [{ path: name, file: transfer.files[0] }] } : listFolder(items[0]);
+}
+
+const findPath = ({ entries }, pattern) =>
+  entries.find(({ path, file }) => file && !LITTER.test(path) && pattern.test(path))?.path;
+
+/** Why the page sees nothing that it can use, if the files may be there in another form. */
+function explainHidden(folder) {
+  if (HUB_FOLDER.test(folder.name) || findPath(folder, HUB_BLOB))
+    return `That is the Hugging Face cache, whose symbolic links a page cannot read. ${HUB_ADVICE}`;
+  if (!findPath(folder, /./))
+    return `That folder is empty, or has only symbolic links, which a page cannot read. ${HUB_ADVICE}`;
+  const archive = findPath(folder, ARCHIVE);
+  return archive && `${archive} is an archive. Unpack it, and choose the folder that comes out.`;
+}
+
+function explainNoCertificate(folder) {
+  if (findPath(folder, /\.safetensors$/) || findPath(folder, OTHER_WEIGHTS))
+    return `That model has no ${CERTIFICATE}, so there is nothing to verify. Ask its publisher for a certified folder.`;
+  return explainHidden(folder) ?? `That folder has neither a model nor a ${CERTIFICATE}. Choose the model's folder.`;
+}
+
+function explainNoSafetensors(folder) {
+  const weights = findPath(folder, OTHER_WEIGHTS);
+  if (weights)
+    return `The verifier reads only safetensors, not ${weights}. Download the base in that format, or convert it with save_pretrained.`;
+  return explainHidden(folder) ?? "There is no safetensors file in that. Choose the base model's folder.";
 }
 
 /**
@@ -67,7 +101,7 @@ export function findModel(folder) {
   const paths = folder.entries.map(({ path }) => path).filter((path) => !LITTER.test(path));
   const nested = paths.filter((path) => path.endsWith(`/${CERTIFICATE}`));
   if (paths.includes(CERTIFICATE)) return folder;
-  if (!nested.length) throw new FolderError(`The browser found no ${CERTIFICATE} there. ${HUB_ADVICE}`);
+  if (!nested.length) throw new FolderError(explainNoCertificate(folder));
 
   const shortest = nested.reduce((path, other) => (other.length < path.length ? other : path));
   const prefix = shortest.slice(0, -CERTIFICATE.length);
@@ -75,21 +109,24 @@ export function findModel(folder) {
   if (!paths.every((path) => path.startsWith(prefix)))
     throw new FolderError(`That folder has no ${CERTIFICATE}. Choose one that does, such as ${name}.`);
   const inside = folder.entries.filter(({ path }) => path.startsWith(prefix));
-  return { name, entries: inside.map(({ path, file }) => ({ path: path.slice(prefix.length), file })) };
+  return { ...folder, name, entries: inside.map(({ path, file }) => ({ path: path.slice(prefix.length), file })) };
 }
 
-/** A blob of the Hugging Face cache gets a suffix if it begins as a safetensors file does: a length, then JSON. */
+/** Whether a file begins with a length, and then JSON. */
+const isSafetensors = async (file) => (await file.slice(4, 9).text()) === "\0\0\0\0{";
+
+/** A blob of the Hugging Face cache gets a suffix if it is a safetensors file. */
 async function nameBlob({ path, file }) {
-  const isWeights = file && HUB_BLOB.test(path) && (await file.slice(4, 9).text()) === "\0\0\0\0{";
+  const isWeights = file && HUB_BLOB.test(path) && (await isSafetensors(file));
   return { path: isWeights ? path + WEIGHTS_SUFFIX : path, file };
 }
 
 /** A base model's files. Their names prove nothing: the verifier finds tensors by their certified hashes. */
 export async function findBase(folder) {
-  if (folder.isFile) return folder;
+  if (folder.isFile && (await isSafetensors(folder.entries[0].file))) return folder;
   const entries = await Promise.all(folder.entries.map(nameBlob));
   if (entries.some(({ path }) => path.endsWith(WEIGHTS_SUFFIX))) return { ...folder, entries };
-  throw new FolderError(`The browser found no safetensors file there. ${HUB_ADVICE}`);
+  throw new FolderError(explainNoSafetensors(folder));
 }
 
 const identifyWeights = ({ entries }) =>

@@ -4,21 +4,34 @@ import { FolderField } from "./folder_field.js";
 import { fetchExample, findBase, findModel, readDropped, shareWeights } from "./folders.js";
 
 const byId = (id) => document.getElementById(id);
+const readLines = (id) =>
+  byId(id)
+    .value.split("\n")
+    .map((line) => line.trim())
+    .filter(Boolean);
 const readGenesis = () =>
   byId("genesis")
     .value.trim()
     .toLowerCase()
     .replace(/^(0x)?(?=.)/, "0x");
 
+const CHOOSE_AGAIN =
+  "Choose the folder again, so that the page sees it as it is now. If you drop it instead, each check reads it again.";
+
 export class Form {
-  constructor({ onChange, onSubmit }) {
+  /** The latest model, which outlasts an empty field. */
+  #model = null;
+  #checkedModel = null;
+  #needsBase = false;
+
+  constructor({ onChange, onSubmit, onExample }) {
     const changed = () => {
       byId("problem").textContent = "";
       byId("verify").hidden = !readGenesis(); // without a chain, only a replay shows anything
       onChange();
     };
     const modelChanged = () => {
-      byId("allow").value = ""; // the reader accepted the files of one folder, not their names in any
+      if (this.model.folder) this.#adopt(this.model.folder);
       changed();
     };
     this.model = new FolderField("model", {
@@ -36,7 +49,24 @@ export class Form {
       event.preventDefault();
       onSubmit(event.submitter === byId("replay"));
     });
+    byId("example").addEventListener("click", onExample);
     this.#acceptDrops();
+  }
+
+  /** What the reader has accepted holds for one model, not for the next. */
+  #adopt(model) {
+    const previous = this.#model;
+    this.#model = model;
+    if (!previous || (previous.name === model.name && shareWeights(previous, model))) return;
+    byId("allow").value = "";
+    byId("accept").value = "";
+    this.#needsBase = false;
+  }
+
+  /** Show the field that a report asks the reader to change, if it names one. */
+  reveal(id) {
+    this.#needsBase = id === "base";
+    if (id) byId(id).closest("details")?.setAttribute("open", "");
   }
 
   lock(isLocked) {
@@ -56,7 +86,8 @@ export class Form {
   }
 
   /** The inputs of a check, or null after showing what is wrong with them. */
-  read(withReplay) {
+  async read(withReplay) {
+    await Promise.all([this.model.refresh(), this.base.refresh()]);
     const refuse = (selector, problem) => {
       byId("problem").textContent = problem;
       document.querySelector(selector).focus();
@@ -78,14 +109,13 @@ export class Form {
     // The report would count the publisher's tensors as the reader's.
     if (base && shareWeights(this.model.folder, base))
       return refuse("#base button", "That base has files of the model's own folder. Choose only the base, or none.");
-    const allow = byId("allow")
-      .value.split("\n")
-      .map((line) => line.trim())
-      .filter(Boolean);
-    return { model: this.model.folder, base, genesis, replay, allow };
+    const model = this.model.folder;
+    if (model === this.#checkedModel && !model.isExample) return refuse("#model button", CHOOSE_AGAIN);
+    this.#checkedModel = model;
+    return { model, base, genesis, replay, allow: readLines("allow"), accept: readLines("accept") };
   }
 
-  /** All of the page takes a model, except the base's field. */
+  /** All of the page takes a model, except the base's field, and the result once that has asked for a base. */
   #acceptDrops() {
     const highlight = (target) => {
       for (const field of [this.model, this.base]) field.element.classList.toggle("targeted", field === target);
@@ -96,7 +126,8 @@ export class Form {
       const isLocked = byId("inputs").disabled;
       event.dataTransfer.dropEffect = isLocked ? "none" : "copy";
       if (isLocked) return null;
-      return this.base.element.parentElement.contains(event.target) ? this.base : this.model;
+      const isAnswer = this.#needsBase && byId("output").contains(event.target);
+      return isAnswer || this.base.element.parentElement.contains(event.target) ? this.base : this.model;
     };
     for (const type of ["dragenter", "dragover"]) addEventListener(type, (event) => highlight(claim(event)));
     addEventListener("dragleave", () => highlight(null));

@@ -10,7 +10,7 @@ import * as panels from "./panels.js";
 const output = document.getElementById("output");
 const chartContext = { state: {}, draw };
 const checker = new Checker(draw);
-const form = new Form({ onChange: inputsChanged, onSubmit: start });
+const form = new Form({ onChange: inputsChanged, onSubmit: start, onExample: replayExample });
 
 function inputsChanged() {
   checker.forget();
@@ -18,11 +18,13 @@ function inputsChanged() {
 }
 
 async function start(withReplay) {
-  const inputs = form.read(withReplay);
+  checker.forget();
+  const inputs = await form.read(withReplay);
   if (!inputs) return;
   const running = checker.run(inputs);
   output.focus();
   const report = await running;
+  form.reveal(report.field);
   if (document.activeElement === document.body) output.focus({ preventScroll: true }); // Stop had it, and is gone
   if (output.getBoundingClientRect().top > innerHeight / 2) output.scrollIntoView();
   ui.announce(report.title);
@@ -38,7 +40,7 @@ function replayAll() {
 }
 
 function listPanels(check) {
-  if (!check) return [panels.introduction(replayExample, Boolean(form.model.pending))];
+  if (!check) return [panels.introduction()];
   const loss = panels.lossPanel(check, chartContext);
   if (!check.report) return [panels.progressPanel(check, checker.stage, () => checker.stop()), loss];
   return [panels.verdictPanel(check, replayAll), panels.browserNotice(check), loss, panels.commandPanel(check)];
@@ -51,6 +53,9 @@ function draw() {
   document.getElementById("version").textContent = checker.version && `, release ${checker.version}`;
 }
 
+addEventListener("beforeunload", (event) => {
+  if (checker.isRunning) event.preventDefault(); // the browser asks before it discards a replay
+});
 document.getElementById("unstarted").remove();
 document.getElementById("workbench").hidden = false;
 draw();

@@ -19,7 +19,7 @@ const TONES = { checked: "good", chain: "good", workers: "live", publisher: "pla
 const NOT_SHOWN =
   "This does not show that the model is good or safe, or that it was trained on what its publisher says.";
 const UNSEEN_FILES =
-  "This covers the files that your browser gave the page. It may leave out symbolic links, hidden files and empty folders, which the command checks too.";
+  "This verdict does not cover symbolic links, or hidden files and empty folders that your browser left out. The command checks those too.";
 
 const note = (...text) => h("p", { class: "dim small" }, text);
 const button = (id, text, click) => h("button", { type: "button", id, on: { click } }, text);
@@ -38,7 +38,7 @@ function sentences(id, title, texts = []) {
 
 const disclosure = (title, ...body) => h("details", { class: "disclosure" }, h("summary", {}, title), body);
 
-export const introduction = (onExample, isLoading) =>
+export const introduction = () =>
   ui.section(
     "What this page checks",
     null,
@@ -53,12 +53,6 @@ export const introduction = (onExample, isLoading) =>
         "That the training is the one that its publisher describes, or that the model is good. The command line can compare it with a script.",
       ],
     ]),
-    h(
-      "div",
-      { class: "with-action divided" },
-      h("p", {}, "No model at hand? Train a small MNIST classifier again, and compare every bit."),
-      button("example", isLoading ? "Loading …" : "Replay the example", onExample),
-    ),
   );
 
 export function progressPanel({ inputs, progress, work }, engineStage, onStop) {
@@ -94,17 +88,28 @@ const claimRow = ({ subject, standing, label, how }) =>
     h("dd", {}, sentence(how)),
   );
 
-const suggestsReplay = (report) => report.further?.[0] === "--replay";
+const suggestsReplay = (report) => report.further?.[0] === "--replay" && report.field !== "base";
+const namesOtherOptions = ({ reason, unconfirmed = [] }) =>
+  [reason, ...unconfirmed].some((text) => /--(task|data|url|checkpoint)\b/.test(text));
+
+function folderLine(model) {
+  const time = model.listedAt && ` · as it was at ${model.listedAt.toLocaleTimeString()}`;
+  return h("p", { class: "small" }, folderName(model), ` · ${folderSize(model)}`, time);
+}
 
 export function verdictPanel({ inputs, report, cannotReplay }, onReplay) {
+  const isVerified = report.verdict === "verified";
+  const unseen = !inputs.model.isExample && h("p", { id: "unseen" }, UNSEEN_FILES);
   const header = h(
     "header",
     {},
     ui.icon(RING + ICONS[report.verdict], 24),
     h("h2", {}, report.title),
     report.reason && h("p", { id: "reason" }, sentence(report.reason)),
-    report.verdict === "verified" && h("p", { id: "not-shown" }, NOT_SHOWN),
-    h("p", { class: "small" }, folderName(inputs.model), ` · ${folderSize(inputs.model)}`),
+    report.advice && h("p", { id: "advice" }, sentence(report.advice)),
+    isVerified && h("p", { id: "not-shown" }, NOT_SHOWN),
+    isVerified && unseen,
+    folderLine(inputs.model),
   );
   const details = [
     sentences("established", "Established", report.established),
@@ -120,11 +125,12 @@ export function verdictPanel({ inputs, report, cannotReplay }, onReplay) {
     "section",
     { class: "panel verdict", id: "verdict", key: "verdict", "data-verdict": report.verdict },
     header,
+    sentences("unconfirmed", "Reasons", report.unconfirmed),
+    namesOtherOptions(report) && note("Options that this page lacks, such as --task and --url, need the command line."),
     report.claims?.length > 0 && h("dl", {}, report.claims.map(claimRow)),
     report.caveat && note(report.caveat),
-    sentences("unconfirmed", "Not confirmed", report.unconfirmed),
     sentences("warnings", "Warnings", report.warnings),
-    report.claims?.length > 0 && note(UNSEEN_FILES),
+    report.verdict === "unconfirmed" && unseen,
     details.some(Boolean) && disclosure("What is established, and what is assumed", details),
     report.detail && disclosure("Details", h("p", { class: "mono long" }, format.sanitize(report.detail, 8000))),
     suggestsReplay(report) && !cannotReplay && offer,
@@ -143,6 +149,7 @@ export function browserNotice({ inputs, report, cannotReplay }) {
 export function commandPanel({ inputs, report, cannotReplay }) {
   if (inputs.model.isExample) return null; // the example is not on the reader's disk
   const hasFurther = report.further?.length > 0 && Boolean(cannotReplay || !suggestsReplay(report));
+  const base = report.field === "base" ? null : inputs.base; // the report then names a better one
   return ui.section(
     "On the command line",
     null,
@@ -155,7 +162,7 @@ export function commandPanel({ inputs, report, cannotReplay }) {
     ),
     hasFurther && [
       h("p", {}, "To check more:"),
-      ui.command(commandWith(inputs, report.further), "the command that checks more"),
+      ui.command(commandWith({ ...inputs, base }, report.further), "the command that checks more"),
       report.hint && note(report.hint),
     ],
   );

@@ -8,12 +8,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from solvent.certificates.report import list_caveats, name_subject
+from solvent.certificates.report import list_caveats, list_warnings, name_subject
 from solvent.certificates.trust import read_hash
 from solvent.cli.verification import FILE_HINT, TITLES, Verification, list_further_options, run_verification
+from solvent.ml.certificates.reader_base import suggest_base
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.progress import Progress, reporting
 from solvent.terminal import printable
+from web.python.causes import find_cause, list_doubts
 
 if TYPE_CHECKING:
     from solvent.ml.certificates.replaying import Loss
@@ -31,6 +33,7 @@ def verify(request: Json, emit: Callable[[Json], None]) -> Json:
         replay=request["replay"] or None,
         base=Path(request["base"]) if request["base"] else None,
         allowed={Path(name).as_posix() for name in request["allow"]},
+        accept=tuple(request["accept"]),
     )
     genesis = read_hash(request["genesis"] or None, "genesis")
     events = _Events(emit)
@@ -62,30 +65,41 @@ class _Events:
         self._losses = []
 
 
-def _render(outcome: Verification, options: Options) -> Json:
-    findings = outcome.findings
-    claims = [
+def _render_claims(outcome: Verification) -> list[Json]:
+    """Return the rows of the table, without repeating an error. An error that came before any check is no claim."""
+    if len(outcome.findings.claims) == 1 and outcome.error:
+        return []
+    return [
         {
             "subject": printable(name_subject(claim)),
             "standing": claim.standing.name.lower(),
             "label": claim.standing.value,
-            "how": printable(claim.how),
+            "how": printable(claim.how.replace(outcome.error, "see above") if outcome.error else claim.how),
         }
-        for claim in findings.claims
+        for claim in outcome.findings.claims
     ]
+
+
+def _render(outcome: Verification, options: Options) -> Json:
+    findings = outcome.findings
+    cause = find_cause(outcome, options)
     report: Json = {
         "verdict": outcome.verdict,
         "title": TITLES[outcome.verdict],
-        "reason": printable(outcome.error or outcome.reservation),
-        "claims": claims,
-        "unconfirmed": [*map(printable, findings.unconfirmed)],
+        "reason": printable(cause.reason),
+        "advice": printable(cause.advice),
+        "field": cause.field,
+        "claims": _render_claims(outcome),
     }
     if outcome.verified is None:
         return report
-    further = list_further_options(outcome.verified, options)
+    hub_base = suggest_base(outcome.verified, has_tried_replay=True) if findings.lacks_base else ""
+    further = list_further_options(outcome.verified, options, hub_base)
+    unconfirmed = dict.fromkeys([*list_doubts(outcome), *findings.unconfirmed])
     return report | {
+        "unconfirmed": [printable(reason) for reason in unconfirmed if reason != cause.reason],
         "caveat": " ".join(list_caveats(findings)),
-        "warnings": [*map(printable, findings.warnings)],
+        "warnings": [*map(printable, list_warnings(findings))],
         "established": [*map(printable, findings.established)],
         "assumed": [*map(printable, findings.assumed)],
         "further": further,

@@ -187,6 +187,7 @@ def test_the_suggested_replay_works_with_an_empty_cache(
 
 def test_a_replay_with_another_base_suggests_the_named_one(tuned: Settled, tmp_path: Path) -> None:
     result = run(tuned, "--replay", "all", "--base", str(save_base(tmp_path / "other", factor=2)))
+    assert result.stdout.splitlines()[0].endswith(f": the replay needs the base model `{HUB_NAME}`")
     assert result.stdout.endswith(f" --replay all --base {HUB_NAME}\n")
 
 
