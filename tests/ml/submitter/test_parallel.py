@@ -63,7 +63,7 @@ def test_several_train_one_model_and_the_chain_knows_what_it_was_made_of(
     assert json.loads(again.stdout)["task"] == report["task"], "nothing is trained or paid for twice"
     folder = str(tmp_path / "certified")
     CliRunner().invoke(solvent, ("task", "result", report["task"], "--folder", folder, "--url", url))
-    options = ("--url", url, "--task", str(file), "--replay", "all", "--verbose")
+    options = ("--url", url, "--accept", "development", "--task", str(file), "--replay", "all", "--verbose")
     checked = CliRunner().invoke(solvent, ("verify", folder, *options))
     assert "certified program, data and merge of every shard" in checked.stdout, checked.output
     assert "gave these weights bit for bit. So nothing is assumed about the workers" in checked.stdout
