@@ -12,7 +12,7 @@ from solvent.certificates.evidence import count, show_hash
 from solvent.certificates.findings import list_partly_traced
 from solvent.certificates.objections import OTHER_TRAINING
 from solvent.certificates.records import SettledTask
-from solvent.certificates.steps import accumulates, read_ends, show_micro_batches, show_sizes, show_steps
+from solvent.certificates.steps import accumulates, read_ends, show_micro_batches, show_steps
 from solvent.ml.certificates.differences import (
     COMPILED_FOLDER,
     NO_EXCUSES,
@@ -32,17 +32,17 @@ from solvent.ml.certificates.parts import list_first_tasks, list_parts, list_ste
 from solvent.ml.certificates.program_comparison import compare_program, depends_on_seed
 from solvent.ml.certificates.program_costs import count_backed_steps
 from solvent.ml.certificates.sample_comparison import compare_samples
-from solvent.ml.certificates.shards import measure_shards, rebuild_bundles
+from solvent.ml.certificates.shards import rebuild_bundles
+from solvent.ml.certificates.size_comparison import compare_resized, compare_shard_sizes, show_bundle_sizes
 from solvent.ml.certificates.start_comparison import (
     compare_inherited,
     compare_start,
     compare_uploaded,
 )
-from solvent.ml.certificates.task_compilation import AS_WRITTEN, RESIZED
-from solvent.ml.training.bundle import MAY_STOP_FILE, RECORD_FILE, Bundle
+from solvent.ml.certificates.task_compilation import RESIZED
+from solvent.ml.training.bundle import MAY_STOP_FILE, Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors
-from solvent.ml.training.updates import ENDS
 from solvent.ml.training.weights.weight_cache import read_shared
 from solvent.runtime.pallets.tasks import TaskSpec
 
@@ -66,7 +66,7 @@ def confirm_inputs(
         shards = _compare_shards(comparison, verified, source)
     else:
         if source.is_file() and bundle.folder.name == RESIZED:
-            _object_to_sizes(comparison, _describe_resizing(bundle))
+            compare_resized(comparison, source)
         may_stop = source.is_file() and (bundle.folder / MAY_STOP_FILE).exists()
         compare_training(comparison, verified, parts, read_base(comparison, parts[0].spec, base), may_stop)
     if depends_on_seed(bundle):
@@ -128,19 +128,6 @@ def _compare_schedule(comparison: Comparison, parts: Sequence[SettledTask], may_
         comparison.findings.object_to(TRAINING, OTHER_TRAINING, summary, reason)
 
 
-def _describe_resizing(bundle: Bundle) -> str:
-    as_written = bundle.folder.with_name(AS_WRITTEN)
-    if (as_written / RECORD_FILE).exists():
-        return f"The task file has {_show_sizes(Bundle.open(as_written))}, and the folder {_show_sizes(bundle)}."
-    return f"The task file does not compile with its own steps and batch size, only with {_show_sizes(bundle)}."
-
-
-def _object_to_sizes(comparison: Comparison, reason: str) -> None:
-    comparison.remarks.append("but not with its own steps or batch size")
-    summary = "it was trained with other steps or another batch size than the task file has"
-    comparison.findings.object_to(TRAINING, OTHER_TRAINING, summary, reason)
-
-
 def object_to_seed(comparison: Comparison) -> None:
     """Record that the reader's file sets a seed, and that the training had another."""
     summary = f"it was trained with another seed than the {comparison.source} sets"
@@ -173,7 +160,7 @@ def record_training(
             outcome = "compiles to the certified program and learning rates."
         else:
             outcome = "has the certified training step and learning rates. That leaves open what is not confirmed."
-        findings.established.append(f"With {_show_sizes(bundle)}, the {comparison.file} {outcome}")
+        findings.established.append(f"With {show_bundle_sizes(bundle)}, the {comparison.file} {outcome}")
     if has_format:
         record_same_format(verified, comparison.source, comparison.has_program and not comparison.contradictions)
     if findings.get_claim(TRAINING).unconfirmed:
@@ -206,20 +193,5 @@ def _compare_shards(comparison: Comparison, verified: Verified, source: Path) ->
     comparison.findings.established.append("The task file gives the certified program, data and merge of every shard.")
     if list_partly_traced(certified):
         comparison.doubt("Cannot confirm that every merge starts from the shards before it.")
-    _compare_shard_sizes(comparison, verified)
+    compare_shard_sizes(comparison, certified, source)
     return shards
-
-
-def _compare_shard_sizes(comparison: Comparison, verified: Verified) -> None:
-    shard_count, steps, shard_batch = measure_shards(verified.certified)
-    comparison.remarks.append(f"divided into {shard_count:,} shards")
-    record = comparison.bundle.record
-    if (steps, shard_batch) != (record.steps, -(-record.batch_size // shard_count)):
-        ran = show_sizes(None if ENDS in record.scalar_names else steps, steps, shard_batch)
-        _object_to_sizes(comparison, f"The task file has {_show_sizes(comparison.bundle)}. Each shard ran {ran}.")
-
-
-def _show_sizes(bundle: Bundle) -> str:
-    record = bundle.record
-    updates = len(bundle.update_ends) if ENDS in record.scalar_names else record.steps
-    return show_sizes(updates, record.steps, record.batch_size)

@@ -143,6 +143,7 @@ if __name__ == "__main__":
 """
     publish(TASK_FILE + main)
     assert check(TASK_FILE)["ok"]
+    assert check(TASK_FILE.replace("DATA, STEPS, BATCH_SIZE = (x, y), 3, 2", "DATA = x, y"))["ok"]
     longer = TASK_FILE.replace("3, 2", "20, 10")
     (reason,) = check(longer)["unconfirmed"]
     assert reason.startswith("The task file has 20 steps in batches of 10, and the folder 3 steps in batches of 2.")
