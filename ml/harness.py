@@ -23,6 +23,7 @@ from solvent.certificates import InvalidCertificate, Unconfirmed, Verified, veri
 from solvent.certificates.claims import Standing
 from solvent.certificates.evidence import count, show_hash
 from solvent.certificates.findings import warn_of_pools
+from solvent.certificates.objections import AGAINST_WITNESSES
 from solvent.certificates.score_findings import is_vouched, name_score
 from solvent.certificates.scores import HARNESS_DATASET, Score
 from solvent.certificates.standings import explain_unvouched
@@ -148,15 +149,16 @@ class SolventLM(HFLM):  # type: ignore[misc]
             its tasks and scores are replayed first. The folder must then have their inputs.
         :param spot_check: instead of compiling, run so many random rows of each evaluation in PyTorch. That also works
             with other versions of the libraries.
-        :param accept: the findings that you accept, as in `solvent.verify_folder`. A private evaluation needs
-            ``"unaudited"``.
+        :param accept: the findings that you accept, as in `solvent.verify_folder`. A ``spot_check`` of all rows needs
+            none of them.
         :param options: those of ``HFLM`` that the first run had, such as ``max_length``.
         :raises InvalidCertificate: if the folder is not verified.
         """
         if spot_check is not None and spot_check < 1:
             raise InvalidRequest(f"`spot_check` is {spot_check}; it must be 1 or more")
         verify = verify_by_replay if genesis is None else partial(verify_folder, genesis=genesis)
-        verified = verify(Path(folder), accept=accept)
+        verified = verify(Path(folder), accept=accept, accept_unconfirmed=True)
+        _require_verified(verified, needs_witness=spot_check is None)  # a spot check may yet run all rows
         options = {"tokenizer": str(verified.folder.absolute()), **options}
         model = cls(load_with_library(verified), budget=0, **options)
         model._answer = partial(_read_certified, verified, spot_check)
@@ -412,11 +414,19 @@ def _confirm(verified: Verified, spot_check: int | None, score: Score, config: E
         require_program(checked, score, config)
     else:
         spot_checks.spot_check(checked, score, config, spot_check, spot_checks.OF_LIBRARY)
-    if not checked.ok:
-        raise Unconfirmed(checked)
+    standing = checked.findings.get_claim(score.path).standing
+    _require_verified(checked, needs_witness=standing is not Standing.CHECKED)
     is_replayed = not verified.findings.is_anchored
     if spot_check is not None or not is_replayed:  # otherwise this machine has run its own program on its own rows
-        _warn_of_standing(checked.findings.get_claim(score.path).standing, score, is_replayed)
+        _warn_of_standing(standing, score, is_replayed)
+
+
+def _require_verified(verified: Verified, needs_witness: bool) -> None:
+    """Raise `Unconfirmed`. Results of which this machine computes every row rest on no chain and no verifier."""
+    findings = verified.findings
+    accept = findings.accept if needs_witness else findings.accept.union(AGAINST_WITNESSES)
+    if not replace(verified, findings=replace(findings, accept=accept)).ok:
+        raise Unconfirmed(verified)
 
 
 def _warn_of_standing(standing: Standing, score: Score, is_replayed: bool) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 import warnings
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -103,6 +104,10 @@ def test_results_of_workers_that_the_publisher_chose_are_its_word(notebook: Note
     run_tasks(make_model(notebook, certify="public", request=request), "rolling", count=2)
     with pytest.raises(InvalidCertificate, match="--accept unaudited"):
         SolventLM.from_folder("public", notebook.site.genesis, accept=["development"])
+    open_folder = partial(SolventLM.from_folder, "public", notebook.site.genesis, max_length=MAX_LENGTH)
+    run_tasks(open_folder(spot_check=1000), "rolling", count=2)
+    with pytest.raises(InvalidCertificate, match="--accept development"):
+        run_tasks(open_folder(spot_check=1), "rolling", count=2)
     reader = SolventLM.from_folder("public", notebook.site.genesis, accept=ACCEPTED, max_length=MAX_LENGTH)
     with pytest.warns(UserWarning, match="chose the workers of this private task"):
         run_tasks(reader, "rolling", count=2)
