@@ -16,7 +16,7 @@ from click import option
 
 from solvent.cli.commands import Command
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import print_json, say, warn
+from solvent.cli.output import fail, print_json, say, warn
 from solvent.cli.paths import UserPath
 from solvent.cli.task import options as shared
 from solvent.cli.task.local import capture_options, device_options, opened
@@ -27,6 +27,7 @@ from solvent.ml.submitter.acceptance import read_accept, require_accepted
 from solvent.ml.submitter.inputs.local_start import choose_local_start
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.pricing.task_terms import cheapest_interval
+from solvent.ml.submitter.tasks.results import Trained, describe_divergence
 from solvent.times import show_duration
 
 if TYPE_CHECKING:
@@ -49,7 +50,7 @@ class _Ending(NamedTuple):
 @click.argument("program", type=ExistingPath())
 @capture_options
 @device_options
-@option("--seed", default=0, show_default=True, type=click.IntRange(0, 2**63 - 1), help="Seed for weights and order.")
+@option("--seed", type=click.IntRange(0, 2**63 - 1), help="Seed for weights and order. Default: the file's, else 0.")
 @option("--model", "out", type=OUTPUT_FILE, help="Write the model as safetensors.")
 @option("--state", type=OUTPUT_FILE, help="Write the training state with the optimizer, for --continue.")
 @option("--certify", metavar="DIR", type=UserPath(), help="Write the model, its tokenizer and a certificate to DIR.")
@@ -86,20 +87,24 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
         redirect_stdout(sys.stderr) if as_json else nullcontext(),
     ):
         require_accepted(bundle.refusals, accepted)
+        seed = (bundle.seed or 0) if seed is None else seed
         bundle, course = choose_local_start(url, bundle, start)
         start_time = time.perf_counter()
         train = _train if folder is None else _train_as_task
         root, final_state, losses, result = train(bundle, course, seed, device, threads)
         seconds = time.perf_counter() - start_time
-        accuracy = bundle.accuracy(final_state, threads)
-        if out:
+        divergence = describe_divergence(Trained(b"", final_state, bundle))
+        accuracy = None if divergence else bundle.accuracy(final_state, threads)
+        if out and not divergence:
             state_dict = bundle.model_format.select_state_dict(bundle.export_stored(final_state))
             training.tensor_files.write_model(out, state_dict)
-        if state:
+        if state and not divergence:
             training.tensor_files.write_tensors(state, final_state)
-        verification = _certify(result, final_state, losses[-1], folder, include_data) if result else ""
+        verification = (
+            _certify(result, final_state, losses[-1], folder, include_data) if result and not divergence else ""
+        )
 
-    if any(math.isinf(loss) for loss in losses) or training.tensors.has_nan(final_state):
+    if divergence or any(math.isinf(loss) for loss in losses):
         diverged_step = _find_first_non_finite(losses, course.first_step)
         shown_losses = losses
     else:  # a NaN is then the loss of a batch without labels
@@ -118,12 +123,13 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
             "broken_from": diverged_step,
             "accuracy": accuracy,
         }
-        print_json(document | ({"folder": str(folder), "digest": show_digest(root)} if folder else {}))
+        print_json(document | ({"folder": str(folder), "digest": show_digest(root)} if verification else {}))
+    elif diverged_step is not None:
+        say(f"The loss is first {losses[diverged_step - course.first_step]} at step {diverged_step}.")
+    if divergence:
+        fail(divergence)
+    if as_json:
         return
-    if diverged_step is not None:
-        diverged_loss = losses[diverged_step - course.first_step]
-        say(f"The training diverged: from step {diverged_step} on, the loss is {diverged_loss}.")
-        say("Lower the learning rate, or clip the gradients with CLIP_NORM.")
     say(f"{len(losses):,} steps in {show_duration(seconds)}; loss from {first_loss:.4f} to {last_loss:.4f}.")
     if accuracy is not None:
         say(f"Test accuracy {accuracy:.1%}.")

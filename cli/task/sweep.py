@@ -11,7 +11,6 @@ import click
 from click import option
 
 from solvent.cli.commands import Command
-from solvent.cli.output import warn
 from solvent.cli.suri import read_secret
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import SECTIONS, take_request
@@ -50,11 +49,5 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
         sizes = options["steps"], options["batch_size"]
         create = partial(Run.create, secret_key, client, file, plan, request, "", *sizes, accept=options["accept"])
         run = create_within_budget(client, request, plan, budget, create)
-        _warn_if_unrankable(run)
         start_run(run, out, as_json, budget, options["yes"])
         follow_run(run, out, as_json, options["suri"])
-
-
-def _warn_if_unrankable(run: Run) -> None:
-    if not all(bundle.record.test_samples for bundle in run.builder.bundles.values()):
-        warn("without a test set, this sweep cannot rank its variants, and drops them arbitrarily. Add one to DATA.")

@@ -75,7 +75,7 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
         seen = wrappers.enter_context(disabling_wrappers())
         seen.is_script = as_script
         if path.suffix in SUFFIXES:
-            config = from_archive(path, on_warning, settings or Settings(), steps, batch_size)
+            config = from_archive(path, settings or Settings(), steps, batch_size)
         elif settings not in (None, Settings(reinitialize=True)):
             raise TaskFileError(
                 f"{path} defines its own loss, optimizer and data; these options apply only to .pt2 and .onnx archives"

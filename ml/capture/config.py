@@ -100,6 +100,8 @@ class TrainingConfig:
     quick_gelu: bool = False
     matmul: str = "float32"
     """``int8`` multiplies in block-scaled int8 in the linear layers where that saves gas (docs/guides/int8.md)."""
+    seed: int | None = None
+    """The seed that a task file has set. Its tasks take it, unless their request has one."""
     compare: bool = True
     """Whether a few steps of the program are compared with PyTorch."""
     given: OriginalData | None = None

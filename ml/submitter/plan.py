@@ -150,6 +150,8 @@ class Plan(ABC):
 
     is_scored: ClassVar[bool] = True
     """Whether each model is scored on the test set."""
+    ranks_models: ClassVar[bool] = False
+    """Whether it chooses among models by their scores, and so needs a test set."""
     keeps_states: ClassVar[bool] = False
     """Whether the final states of all rounds stay on this machine until the caller deletes them."""
 

@@ -146,7 +146,7 @@ class Request:
         default=None,
         metadata=task_option(
             Between(0, 2**64 - 1, text="0 to 2**64 - 1"),
-            help="Seed for weights and sample order. Default: random.",
+            help="Seed for weights and sample order. Default: the task file's, else random.",
         ),
     )
     """The seed of the initial weights, dropout and the order of the samples."""

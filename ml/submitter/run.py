@@ -59,7 +59,7 @@ from solvent.ml.submitter.engine.node_space import RoundSizes, has_space_for_rou
 from solvent.ml.submitter.engine.pay_once import log_new_estimate, submit_jobs
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.engine.settlement import InterimProofs, check_interim_proofs, record_costs, roll_back
-from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, PartFailed
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NotMeasurable, PartFailed
 from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskReplaced
 from solvent.ml.submitter.matching.detection_guarantee import Guarantee, log_warnings
 from solvent.ml.submitter.matching.missing_workers import find_shortage
@@ -226,6 +226,8 @@ class Run:
             on_error.callback(shutil.rmtree, folder)
             run = cls(seed, client, folder, journal, compile_for)
             plan.rule.require_measurable(run.builder.bundle)
+            if plan.ranks_models and not all(bundle.record.test_samples for bundle in run.builder.bundles.values()):
+                raise NotMeasurable("ranking the variants needs a test set: make DATA a pair (train, test)")
             # Workers may have come or gone during the compilation.
             run._set_request(patiently(client, partial(with_price_limit, client, request)))
             run._price_for_current_workers()

@@ -90,6 +90,8 @@ UNREPORTED_FORMS_FILE = "unreported_forms.bin"
 SCALAR_BOUNDS_FILE = "scalar_bounds.json"
 ENVIRONMENT_FILE = "environment.json"
 FRESH_FILE = "fresh_tensors.json"
+SEED_FILE = "seed.bin"
+SEED_BYTES = 8
 COMPANIONS = "companions"
 """The folder of the files that are saved beside the model, such as a tokenizer's."""
 
@@ -406,6 +408,12 @@ class Bundle:
         return path.read_text(encoding="utf-8") if path.is_file() else None
 
     @property
+    def seed(self) -> int | None:
+        """Return the seed that the task file has set, if any."""
+        path = self.folder / SEED_FILE
+        return int.from_bytes(path.read_bytes()[:SEED_BYTES]) if path.is_file() else None
+
+    @property
     def hyperparameters(self) -> dict[str, str]:
         """Return the main hyperparameters by their titles, for the model card. Release 0.4.0 saved none."""
         path = self.folder / HYPERPARAMETERS_FILE
@@ -658,6 +666,13 @@ def save_repository(folder: Path, repository: str | None) -> None:
     (folder / REPOSITORY_FILE).unlink(missing_ok=True)
     if repository is not None:
         write_atomically(folder / REPOSITORY_FILE, repository.encode())
+
+
+def save_seed(folder: Path, seed: int | None) -> None:
+    """Save what `Bundle.seed` returns."""
+    (folder / SEED_FILE).unlink(missing_ok=True)
+    if seed is not None:
+        write_atomically(folder / SEED_FILE, seed.to_bytes(SEED_BYTES))
 
 
 def save_hyperparameters(folder: Path, hyperparameters: Mapping[str, str]) -> None:

@@ -6,6 +6,7 @@ import itertools
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import ClassVar
 
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.plan import Job, Plan, Round, Schedules
@@ -23,6 +24,7 @@ class Sweep(Plan):
     """
 
     values: Mapping[str, Sequence[int | float | str]]
+    ranks_models: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         texts: dict[str, list[str]] = {}

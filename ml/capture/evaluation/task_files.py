@@ -117,8 +117,8 @@ def from_built(path: Path, built: Any, names: Mapping[str, Any]) -> EvaluationFi
     model, loss, *_ = split_objects(built)
     settings["scorer"] = settings["scorer"] or _name_scorer(loss)
     settings["loss"] = loss if callable(loss) else None
-    data = call_source(names.get("DATA", "mnist"))
-    return EvaluationFile(path, model, data if _has_test_set(data) else None, True, settings, data)
+    data = call_source(names.get("DATA"))
+    return EvaluationFile(path, model, data if data is not None and _has_test_set(data) else None, True, settings, data)
 
 
 def _has_test_set(data: Any) -> bool:

@@ -33,10 +33,6 @@ from solvent.ml.samples.table_header import noting_ambiguous_headers
 from solvent.ml.training.datasets.data import Dataset
 
 SUFFIXES = (".pt2", ".onnx")
-NO_DATA_WARNING = (
-    "No --data was given, so the model trains on MNIST's handwritten digits. Give the path of your samples, or "
-    "--data mnist if you mean these."
-)
 LOSSES: dict[str, Callable[[], nn.Module]] = {
     "cross-entropy": nn.CrossEntropyLoss,
     "mse": nn.MSELoss,
@@ -75,7 +71,7 @@ class Settings:
     momentum: float = 0.0
     weight_decay: float = 0.0
     data: str | None = None
-    """A path, or "mnist". Without it the model trains on MNIST, with a warning."""
+    """A path, or "mnist"."""
     reinitialize: bool = False
 
 
@@ -88,7 +84,7 @@ class Archive:
 
 
 def from_archive(
-    path: Path, warn: Callable[[str], None], settings: Settings, steps: int | None = None, batch_size: int | None = None
+    path: Path, settings: Settings, steps: int | None = None, batch_size: int | None = None
 ) -> TrainingConfig:
     """Describe the training of an archive's model. Raises `ArchiveError`, or the errors of data readers."""
     with stage(f"reading {path.name}"):
@@ -108,9 +104,9 @@ def from_archive(
         return converted.reshape(len(batch), *sample_shape)
 
     if settings.data is None:
-        warn(NO_DATA_WARNING)
+        raise ArchiveError(f"{path} has no samples: give their path with --data, or --data mnist")
     with stage("loading the data"), noting_ambiguous_headers() as headers:
-        train, test = load_samples("mnist" if settings.data is None else settings.data)
+        train, test = load_samples(settings.data)
     return TrainingConfig(
         trainer=Supervised(model, LOSSES[settings.loss](), build_optimizer(model, settings)),
         train=train,

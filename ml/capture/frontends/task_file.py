@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import torch
+from torch.nn.modules.module import register_module_parameter_registration_hook
 
 from solvent.ml.capture.config import (
     DEFAULT_BATCH_SIZE,
@@ -44,11 +45,7 @@ from solvent.ml.samples.table_header import noting_ambiguous_headers
 
 RECORDING_SEED = 0
 """The seed under which a task file's loader is recorded, so that the file always compiles to the same task."""
-NO_DATA = "the samples are MNIST, because the file has no DATA"
-NO_DATA_WARNING = (
-    "The file has no DATA, so the model trains on MNIST's handwritten digits. Set DATA to your samples, or add "
-    'DATA = "mnist" if you mean these.'
-)
+NO_DATA = 'the task file has no DATA: set it to your samples, or to "mnist" for handwritten digits'
 
 
 @naming_untested_versions()
@@ -67,6 +64,26 @@ def from_task_file(
     `TaskFileError`, and whatever the file raises."""
     constants = {**(constants or {}), **({"STEPS": steps} if steps else {})}
     refuse_script(path)
+    seed_before = torch.initial_seed()
+    layer_seeds = []
+    with register_module_parameter_registration_hook(lambda *_: layer_seeds.append(torch.initial_seed())):
+        config = _run_file(path, warn, steps, batch_size, constants, for_verification, as_script)
+    if untested := describe_untested():  # only now, since `build` may import the libraries
+        warn(f"{untested}.")
+    # A trainer sets its own seed after the model is built, and that must not hide the one of the weights.
+    own_seeds = (seed for seed in (*reversed(layer_seeds), torch.initial_seed()) if seed != seed_before)
+    return replace(config, seed=next(own_seeds, None))
+
+
+def _run_file(
+    path: Path,
+    warn: Callable[[str], None],
+    steps: int | None,
+    batch_size: int | None,
+    constants: Mapping[str, Any],
+    for_verification: bool,
+    as_script: bool,
+) -> TrainingConfig:
     with stage(f"running {path.name}"), disabling_wrappers():
         namespace = run_with(path, constants) if constants else runpy.run_path(str(path))
     file = TaskFile(namespace, warn, has_steps=bool(steps))
@@ -75,15 +92,11 @@ def from_task_file(
     may_loop = may_build_trainer(path) and not callable(file.names.get("step", namespace.get("step")))
     config = _from_trainer(file, warn, steps, batch_size, for_verification) if may_loop else None
     if config is None:
-        if "DATA" not in file.names:
-            warn(NO_DATA_WARNING)
         seed = RECORDING_SEED
         if as_script:
             _build_once(file)  # which may set the seed
             seed = torch.initial_seed()
         config = from_settings(file.names, path.parent, steps, batch_size, file.read_built, seed)
-    if untested := describe_untested():  # only now, since `build` may import the libraries
-        warn(f"{untested}.")
     return config
 
 
@@ -137,8 +150,10 @@ def from_settings(
 ) -> TrainingConfig:
     """Describe the training that a task file's settings ask for; paths are relative to ``beside``. ``read_built``
     completes the settings from what ``build`` returns and the fields of the data."""
+    if "DATA" not in names:
+        raise TaskFileError(NO_DATA)
     with stage("loading the data"):
-        source = call_source(names.get("DATA", "mnist"))
+        source = call_source(names["DATA"])
         batch_size = batch_size or (read_positive_integer(names, "BATCH_SIZE", 1) if "BATCH_SIZE" in names else None)
         epochs = read_positive_integer(names, "EPOCHS", 1) if not steps and "EPOCHS" in names else None
         steps = None if epochs else steps or read_positive_integer(names, "STEPS", DEFAULT_STEPS)
@@ -154,7 +169,6 @@ def from_settings(
             fields = list(train.fields)
             steps = steps or (epochs or 0) * epoch
             validate_sizes(steps, batch_size, len(train))  # before a large model is built
-            train = train if "DATA" in names else replace(train, note=NO_DATA)
             configure = partial(
                 TrainingConfig,
                 train=train,

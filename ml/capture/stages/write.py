@@ -36,6 +36,7 @@ from solvent.ml.training.bundle import (
     save_local_tensors,
     save_repository,
     save_scalar_bounds,
+    save_seed,
 )
 from solvent.ml.training.column_names import save_column_names
 from solvent.ml.training.differences import Difference, Kind
@@ -87,6 +88,7 @@ def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -
         save_scalar_bounds(folder, find_scalar_bounds(model, compilation.updated))
         if config.may_stop:
             (folder / MAY_STOP_FILE).touch()
+        save_seed(folder, config.seed)
         save_data_note(folder, config.train.note)
         save_column_names(folder, config.train.names)
     return Bundle(folder, record)

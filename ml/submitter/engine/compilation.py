@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 
 from solvent.client import Client
 from solvent.ml.submitter.acceptance import require_accepted
-from solvent.ml.submitter.accounting.journal import Journal, find_run
 from solvent.ml.submitter.engine.builder import Compile
 from solvent.ml.submitter.engine.cache_limit import prune_weights, read_limit
 from solvent.ml.submitter.errors import InvalidRequest
@@ -19,7 +18,6 @@ from solvent.ml.submitter.pricing.offer import drop_reports_if_needed, widen_if_
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import log, patiently
 from solvent.ml.submitter.tasks.task_files import compile_into, settle_folder
-from solvent.ml.training import compiler_version
 from solvent.ml.training.differences import Kind
 from solvent.runtime.pallets.tasks import TASKS
 
@@ -71,7 +69,7 @@ def make_compiler(
 
 
 def require_known_first_step(client: Client, bundle: Bundle, start: Start) -> None:
-    """Raise `InvalidRequest` if a new run would repeat an unfinished schedule, perhaps only for another compiler."""
+    """Raise `InvalidRequest` if a new run would repeat an unfinished schedule that it does not match."""
     base_id = start.continues
     if not isinstance(base_id, bytes) or start.first_step is not None:
         return
@@ -79,7 +77,7 @@ def require_known_first_step(client: Client, bundle: Bundle, start: Start) -> No
     if base is None:
         return
     done = base.spec.first_step + base.spec.steps
-    if done >= base.spec.scalar_rows or _has_current_compiler(base_id) or resumes(bundle, base_id, base.spec):
+    if done >= base.spec.scalar_rows or resumes(bundle, base_id, base.spec):
         return
     raise InvalidRequest(
         f"task 0x{base_id.hex()} ended at step {done:,} of {base.spec.scalar_rows:,}, and this training has other "
@@ -87,13 +85,3 @@ def require_known_first_step(client: Client, bundle: Bundle, start: Start) -> No
         "compiled that task otherwise. Nothing was paid: `first_step` (--first-step) says at which of this "
         f"training's {bundle.record.steps:,} steps to continue from that task's state, and 0 starts its schedule again"
     )
-
-
-def _has_current_compiler(task_id: bytes) -> bool:
-    """Return whether this machine knows that today's `compiler_version` made a task."""
-    folder = find_run(task_id)
-    if folder is None:
-        return False
-    journal = Journal.read(folder)
-    is_adopted = any(entry.is_adopted for entry in journal.entries if entry.task == task_id)
-    return journal.compiler_version == compiler_version.CURRENT and not is_adopted

@@ -152,7 +152,9 @@ def _prepare_new_task(context: RunContext, job: Job) -> _PreparedTask:
     builder = context.builder
 
     _, fees = builder.price(job, journal.rounds)
-    bundle, submission, training_seed = builder.prepare(job, journal.rounds, journal.seed)
+    file_seed = builder.bundles[job.variant].seed if builder.request.seed is None else None
+    seed = journal.seed if file_seed is None else file_seed
+    bundle, submission, training_seed = builder.prepare(job, journal.rounds, seed)
     offer = submission.offer
     allowlist = resolve_allowlist(client, builder.request.readers, journal.account)
     require_kept_private(client, offer.spec, allowlist)

@@ -77,6 +77,8 @@ def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
         layout = training.tensors.samples_layout(record.fields, samples)
         fetch(name, file_limit(layout))
     fetch(files.SCALARS_FILE, 4 * record.steps * len(record.scalar_names))  # float32
+    with contextlib.suppress(FetchFailed):  # its task file may have set none
+        fetch(files.SEED_FILE, files.SEED_BYTES)
     bundle = open_compiled(folder)
     if bundle.start_layout:
         fetch(files.START_FILE, file_limit(bundle.start_layout))

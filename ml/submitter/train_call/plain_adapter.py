@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
+from dataclasses import replace
 from typing import Any
+from weakref import WeakSet
+
+from torch.optim import Optimizer
 
 from solvent.ml.capture.frontends.accelerated import advance_epoch, keeping_epoch, unwrap_prepared
 from solvent.ml.capture.host.saved_objects import restoring_on_error
@@ -13,7 +17,7 @@ from solvent.ml.submitter.errors import NothingTrained
 from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.plan import ONLY_VARIANT
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.tasks.results import Trained, describe_loss_rows
+from solvent.ml.submitter.tasks.results import MODEL, Trained, describe_loss_rows
 from solvent.ml.submitter.train_call.adapter import Adapter
 from solvent.ml.submitter.train_call.call import Call, TrainingCall, follow_round
 from solvent.ml.submitter.train_call.confirmation import describe_cost
@@ -21,16 +25,20 @@ from solvent.ml.submitter.train_call.local.call import TRAINED_LOCALLY, LocalCal
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.differences import Difference, Kind
 from solvent.terminal import print_line
 from solvent.user_warnings import warn_user
 
 Metrics = Mapping[str, Callable[..., Any]]
 
 UNCHANGED = "so nothing was trained or paid. Pass advance=True to train further with each call, as in a loop of epochs"
-OPTIMIZER_RESET = (
-    "It started from the earlier weights, but the optimizer's moments and the schedule did not continue: "
-    "advance=True continues them too."
+OPTIMIZER_RESET = Difference(
+    Kind.LOOP,
+    "An earlier call has trained this model with this optimizer, but without advance=True, so its moments and its "
+    "schedule would start again. Pass advance=True to each call to continue them, or build a new optimizer.",
 )
+_left_behind = WeakSet[Optimizer]()
+"""The optimizers whose state, or whose scheduler, lacks the updates of a call that did not advance."""
 
 
 class PlainAdapter(Adapter):
@@ -67,7 +75,10 @@ class PlainAdapter(Adapter):
         return keeping_epoch(self._prepared_loader)
 
     def describe(self) -> UserObjects:
-        return self.call.describe(self._arguments, self._settings)
+        objects = self.call.describe(self._arguments, self._settings)
+        if not self.call.origin.is_trained or objects.trainer.optimizer not in _left_behind:
+            return objects
+        return replace(objects, config=replace(objects.config, refusals=[*objects.config.refusals, OPTIMIZER_RESET]))
 
     def adopt(self, objects: UserObjects, bundle: Bundle) -> None:
         self._bundle = bundle
@@ -87,8 +98,14 @@ class PlainAdapter(Adapter):
         if self.call.advances:
             self.call.advance(self._data, self._settings["scheduler"], objects.config)
             advance_epoch(self._prepared_loader, objects.config.steps)
+        elif self._settings["scheduler"] is not None or _has_optimizer_state(self._trained):
+            _left_behind.add(objects.trainer.optimizer)
         _report_result(run, _with_bundle(self._trained, self._bundle), objects, self._metrics)
         _report_repetition(self.call, run, self._trained)
+
+
+def _has_optimizer_state(trained: Trained) -> bool:
+    return any(not name.startswith(MODEL) for name in trained.state)
 
 
 def _build_bar(run: Run) -> TrainingBar:
@@ -131,11 +148,9 @@ def _report_result(run: Run | LocalRun, trained: Trained, objects: UserObjects, 
 
 
 def _report_repetition(call: Call, run: Run | LocalRun, trained: Trained) -> None:
-    """Point out ``advance`` if a call without it got a model that was trained before."""
+    """Point out ``advance`` if a call without it got a model that held its result already."""
     if call.advances:
         return
     if not isinstance(run, LocalRun) and trained.name in call.origin.tasks:
         message = f"the model already held the result of {run.name!r}, {UNCHANGED}"
         warn_user(message, NothingTrained)
-    elif call.origin.tasks:
-        print_line(OPTIMIZER_RESET)

@@ -112,11 +112,14 @@ def test_training_that_diverges_ends_as_defined_and_is_reported(tmp_path: Path) 
     result = CliRunner().invoke(command, ["compile", str(path), "--out", str(tmp_path / "out")])
     assert result.exit_code == 0, result.exception
     runs = [CliRunner().invoke(command, ["run", str(tmp_path / "out"), "--json"]) for _ in range(2)]
-    documents = [json.loads(run.output) for run in runs]
+    documents = [json.loads(run.stdout) for run in runs]
+    assert [run.exit_code for run in runs] == [1, 1]
     assert documents[0] == documents[1], "NaN has one bit pattern, so the root is the same"
     assert (documents[0]["broken_from"], documents[0]["last_loss"]) == (1, None)
-    spoken = CliRunner().invoke(command, ["run", str(tmp_path / "out")])
-    assert "from step 1 on, the loss is nan" in spoken.output
+    spoken = CliRunner().invoke(command, ["run", str(tmp_path / "out"), "--certify", str(tmp_path / "model")])
+    assert (spoken.exit_code, (tmp_path / "model").exists()) == (1, False)
+    assert "The loss is first nan at step 1." in spoken.stdout
+    assert "the training diverged" in spoken.stderr
 
 
 @pytest.mark.parametrize(

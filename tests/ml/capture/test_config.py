@@ -13,7 +13,7 @@ from torch import nn, optim
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.config import CustomStep, TrainingConfig
-from solvent.ml.capture.frontends.archives import Settings, from_archive
+from solvent.ml.capture.frontends.archives import ArchiveError, Settings, from_archive
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.task_file import from_task_file
 from solvent.ml.samples.sources import TaskFileError
@@ -58,22 +58,16 @@ def test_objects_in_the_wrong_order_are_named() -> None:
         from_objects(*wrong)
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize(("line", "warnings"), [("", 1), ('DATA = "mnist"', 0)])
-def test_a_file_without_data_gets_mnist_and_a_warning(tmp_path: Path, line: str, warnings: int) -> None:
-    (tmp_path / "mine.py").write_text(TASK.read_text("utf-8").replace("def DATA", "def data") + line)
-    warned: list[str] = []
-    config = from_task_file(tmp_path / "mine.py", warned.append)
-    assert config.train.root == load_mnist()[0].root
-    assert ["has no DATA, so the model trains on MNIST" in text for text in warned] == [True] * warnings
+def test_a_file_without_data_is_refused(tmp_path: Path) -> None:
+    (tmp_path / "mine.py").write_text(TASK.read_text("utf-8").replace("def DATA", "def DATASET"))
+    with pytest.raises(TaskFileError, match="has no DATA: set it to your samples"):
+        from_task_file(tmp_path / "mine.py", print)
 
 
 @pytest.mark.extended
-def test_an_archive_without_data_gets_mnist_and_a_warning(tmp_path: Path) -> None:
+def test_an_archive_needs_data(tmp_path: Path) -> None:
     torch.export.save(torch.export.export(nn.Linear(784, 10), (torch.zeros(8, 784),)), tmp_path / "model.pt2")
-    warned: list[str] = []
-    given, default = (
-        from_archive(tmp_path / "model.pt2", warned.append, Settings(data=one)) for one in ("mnist", None)
-    )
-    assert (default.train.root, default.batch_size) == (given.train.root, 8)
-    assert ["No --data was given" in text for text in warned] == [True]
+    with pytest.raises(ArchiveError, match="give their path with --data"):
+        from_archive(tmp_path / "model.pt2", Settings())
+    given = from_archive(tmp_path / "model.pt2", Settings(data="mnist"))
+    assert (given.train.root, given.batch_size) == (load_mnist()[0].root, 8)

@@ -21,7 +21,7 @@ from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.optim.initial_state import using_optimizer_state
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.accounting.task_names import read_note, write_note
-from solvent.ml.submitter.errors import InvalidRequest, NothingTrained, TrainingDiffers
+from solvent.ml.submitter.errors import InvalidRequest, KnownDifference, NothingTrained, TrainingDiffers
 from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.train_call.model_origin import remember_result
 from solvent.ml.submitter.train_call.optimizer_state import (
@@ -35,7 +35,6 @@ from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_wei
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.local import run_locally
 from tests.support.notebook import Notebook
-from tests.support.printed import join_lines
 from tests.support.restarts import crashing_before_load, restart_process
 from tests.support.seeds import start_unseeded
 from tests.support.submitting import fetch_model
@@ -246,9 +245,7 @@ def test_the_guides_loop_lowers_the_loss_in_each_round(
     assert second < first
 
 
-def test_without_the_option_a_repeated_call_asks_and_names_it(
-    notebook: Notebook, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_without_the_option_a_repeated_call_asks_and_names_it(notebook: Notebook) -> None:
     model = build()
     optimizer = optim.Adam(model.parameters(), lr=0.05)
     train = partial(solvent.train, model, LOSS, optimizer, (X, Y), steps=2, **notebook.terms)
@@ -258,10 +255,10 @@ def test_without_the_option_a_repeated_call_asks_and_names_it(
     with pytest.warns(NothingTrained, match=r"nothing was trained or paid\. Pass advance=True") as warned:
         train(name=f"0x{next(iter(notebook.tasks)).hex()}")
     assert (warned[0].filename, len(notebook.tasks), len(optimizer.state)) == (__file__, 1, 0)
-    train(name="further")
-    assert "the optimizer's moments and the schedule did not continue: advance=True" in join_lines(
-        capsys.readouterr().out
-    )
+    with pytest.raises(KnownDifference, match=r"moments and its schedule would start again\. Pass advance=True"):
+        train(name="further")
+    assert len(notebook.tasks) == 1
+    train(name="further", accept="loop")
     with pytest.raises(InvalidRequest, match="leave `start` out"):
         train(advance=True, request=Request(start=Start(until=1)))
     with pytest.raises(InvalidRequest, match="`advance` cannot be combined with `mapped`"):
