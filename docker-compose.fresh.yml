@@ -2,7 +2,7 @@
 #
 #   export COMPOSE_FILE=docker-compose.yml:docker-compose.fresh.yml
 #   docker compose up --build --detach
-#   docker compose run --rm cli task submit examples/mnist.py --from @/keys/network/accounts/submitter.key --yes
+#   docker compose run --rm cli task submit examples/mnist.py --from @/keys/network/accounts/submitter.key --public --yes
 #
 # The volume `founder` keeps all keys. Each node and worker gets only its own.
 name: solvent-fresh

@@ -3,7 +3,7 @@
 # docker-compose.fresh.yml, and to let other machines join, docker-compose.public.yml.
 #
 #   docker compose up --build --wait
-#   docker compose run --rm cli task submit examples/mnist.py --from //Submitter --name mnist --yes
+#   docker compose run --rm cli task submit examples/mnist.py --from //Submitter --name mnist --public --yes
 #   docker compose run --rm cli task watch mnist
 #   docker compose down --volumes
 #

@@ -192,7 +192,7 @@ def account(key: Path, url: str, as_json: bool) -> None:
     with Client(url) as client:
         setup = AccountSetup(client, key)
         setup.fund(0, "")
-        setup.finish(as_json, f"solvent task submit FILE --from @{key}")
+        setup.finish(as_json, f"solvent task submit FILE --from @{key} --public")
 
 
 @command.command()

@@ -21,6 +21,7 @@ from solvent.cli.demo.environment import (
     worker_record,
 )
 from solvent.cli.dispute_report import DisputeRecord, read_disputes
+from solvent.cli.output import warn
 from solvent.client import Client
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.events import Display
@@ -30,6 +31,7 @@ from solvent.ml.submitter.request import DEFAULT_TOLERANCE
 from solvent.ml.submitter.tasks.results import fetch_result
 from solvent.ml.submitter.tasks.snapshots import Snapshot, follow, take_snapshot
 from solvent.ml.training.bundle import Bundle, Terms
+from solvent.ml.training.saved_models.folder_update import back_up
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.market_parameters import PARTS
@@ -183,6 +185,8 @@ def finish(
 ) -> FinishedTask:
     """Fetch the settled model and score it."""
     path = demo.output / model
+    if path.is_file() and not demo.owns_output:
+        warn(f"{path} is replaced. The earlier file is in {back_up(demo.output, [model])}")
     accuracy = fetch_result(client, task_id, bundle, path, threads=2).accuracy
     if accuracy is None:
         raise ScenarioFailed("there is no test set to score the model on")

@@ -56,6 +56,8 @@ class DemoEnvironment:
     """The RPC URL of the node, once it has started."""
     timings: dict[str, float] = field(default_factory=dict)
     began: float = field(default_factory=time.monotonic)
+    owns_output: bool = True
+    """Whether ``output`` is the demo's own folder. In any other, the models that it replaces are backed up."""
 
     def lap(self, name: str) -> None:
         """Note the time since the last lap under a name."""

@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 EXAMPLE = ROOT / "solvent" / "examples" / "mnist.py"
 BATCH_SIZE = 128
 """More samples than a group has operations, so that the dispute also descends into an element's registers."""
+OUTPUT = "demo-output"
 CERTIFIED = "certified"
 """The subfolder of the output that gets the last task's model with its certificate."""
 CHEATED, VOTED = "cheat", "governance"
@@ -76,7 +77,7 @@ class DemoCommand(Command):
 )
 @click.option("--json", "as_json", is_flag=True, help="Print exactly one JSON object on stdout.")
 @option_with_default("--steps", 300, click.IntRange(10), "Train each task for this many steps.")
-@option_with_default("--output", "demo-output", UserPath(file_okay=False), "Save the trained models in this folder.")
+@option_with_default("--output", OUTPUT, UserPath(file_okay=False), "Save the trained models in this folder.")
 @click.option("--stay", is_flag=True, help="Keep the chain and its explorer running afterwards, until Ctrl-C.")
 @click.option("--keep", type=UserPath(file_okay=False), help="Keep the chain and the logs in this folder.")
 def command(story: str, as_json: bool, steps: int, output: Path, stay: bool, keep: Path | None) -> None:
@@ -156,7 +157,9 @@ def run_scenario(
     from solvent.cli.demo.environment import DemoEnvironment
 
     with ChildProcesses(folder / "logs") as family:
-        demo = DemoEnvironment(folder, output, printer, family, prefers_default_port=stay)
+        demo = DemoEnvironment(
+            folder, output, printer, family, owns_output=output == Path(OUTPUT), prefers_default_port=stay
+        )
         if story == VOTED:
             document, place = run_governance_scenario(demo)
         else:
@@ -186,7 +189,7 @@ def write_certificate(demo: DemoEnvironment, task_id: bytes) -> None:
 
     with Client(demo.url) as client:
         trained = fetch_trained(client, task_id, open_compiled(demo.folder / "bundle"))
-        write_folder(client, trained, demo.output / CERTIFIED, include_data=True, discards_earlier=True)
+        write_folder(client, trained, demo.output / CERTIFIED, include_data=True, discards_earlier=demo.owns_output)
 
 
 def check_certificate(demo: DemoEnvironment, genesis: str) -> dict[str, Any]:

@@ -459,7 +459,7 @@ def _welcome(folder: Path, members: list[Member], genesis_hash: bytes, workers: 
         say(f"Earn     solvent worker check solver --url {full.url}")
         say(f"Audit    solvent worker verifier --from {secrets['verifier']} --url {full.url}")
     example = shlex.quote(str(EXAMPLE.resolve()))
-    say(f"Submit   solvent task submit {example} --from {secrets['submitter']} --url {full.url}")
+    say(f"Submit   solvent task submit {example} --from {secrets['submitter']} --public --url {full.url}")
     say("Ctrl-C stops everything.", "")
 
 

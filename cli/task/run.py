@@ -69,6 +69,7 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
     task with the same --seed, and the same command resumes a killed run. It takes no warm start.
     """
     from solvent.ml.exact.devices import open_backend
+    from solvent.ml.submitter.inputs.embedded_tensors import require_no_rows
     from solvent.ml.submitter.local.run import DIGEST, show_digest
 
     seed = options.pop("seed")
@@ -87,31 +88,23 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
         redirect_stdout(sys.stderr) if as_json else nullcontext(),
     ):
         require_accepted(bundle.refusals, accepted)
+        if folder is not None:
+            require_no_rows(bundle, is_private=False, include_data=include_data)
         seed = (bundle.seed or 0) if seed is None else seed
         bundle, course = choose_local_start(url, bundle, start)
         start_time = time.perf_counter()
         train = _train if folder is None else _train_as_task
         root, final_state, losses, result = train(bundle, course, seed, device, threads)
         seconds = time.perf_counter() - start_time
-        divergence = describe_divergence(Trained(b"", final_state, bundle))
-        accuracy = None if divergence else bundle.accuracy(final_state, threads)
-        if out and not divergence:
-            state_dict = bundle.model_format.select_state_dict(bundle.export_stored(final_state))
-            training.tensor_files.write_model(out, state_dict)
-        if state and not divergence:
-            training.tensor_files.write_tensors(state, final_state)
-        verification = (
-            _certify(result, final_state, losses[-1], folder, include_data) if result and not divergence else ""
-        )
+        trained = Trained(b"", final_state, bundle)
+        divergence = describe_divergence(trained)
+        accuracy, verification = None, ""
+        if not divergence:
+            accuracy = bundle.accuracy(final_state, threads)
+            _write_files(trained, out, state)
+            verification = _certify(result, final_state, losses[-1], folder, include_data) if result else ""
 
-    if divergence or any(math.isinf(loss) for loss in losses):
-        diverged_step = _find_first_non_finite(losses, course.first_step)
-        shown_losses = losses
-    else:  # a NaN is then the loss of a batch without labels
-        diverged_step = None
-        shown_losses = [loss for loss in losses if not math.isnan(loss)] or losses
-    first_loss = shown_losses[0]
-    last_loss = shown_losses[-1]
+    first_loss, last_loss, diverged_step = _summarize(losses, course.first_step, bool(divergence))
     if as_json:
         document = {
             "root": "0x" + root.hex(),
@@ -186,6 +179,13 @@ def _train_as_task(bundle: Bundle, course: StepRange, seed: int, device: str, th
     return _Ending(result.task.final_root, state, [float(run.metrics_of(step)["loss"]) for step in update_ends], result)
 
 
+def _write_files(trained: Trained, out: Path | None, state: Path | None) -> None:
+    if out:
+        trained.save(out)
+    if state:
+        training.tensor_files.write_tensors(state, trained.state)
+
+
 def _certify(result: LocalResult, state: Tensors, final_loss: float, folder: Path, include_data: bool) -> str:
     """Write a certified folder, and say how it can be verified."""
     from solvent.ml.submitter.tasks.local_results import write_local_folder
@@ -203,9 +203,10 @@ def _find_update_ends(bundle: Bundle, first_step: int, last_step: int) -> set[in
     return {end for end in (*bundle.update_ends, last_step) if first_step < end <= last_step}
 
 
-def _find_first_non_finite(losses: Sequence[float], first_step: int) -> int | None:
-    """Return the step of the first loss that is infinite or NaN, if there is one."""
-    for step, loss in enumerate(losses, first_step):
-        if not math.isfinite(loss):
-            return step
-    return None
+def _summarize(losses: Sequence[float], first_step: int, has_diverged: bool) -> tuple[float, float, int | None]:
+    """Return the first and the last loss, and the first step whose loss is infinite or NaN, if there is one."""
+    if has_diverged or any(map(math.isinf, losses)):
+        broken = (step for step, loss in enumerate(losses, first_step) if not math.isfinite(loss))
+        return losses[0], losses[-1], next(broken, None)
+    labelled = [loss for loss in losses if not math.isnan(loss)] or losses  # a batch without labels has NaN
+    return labelled[0], labelled[-1], None

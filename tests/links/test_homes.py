@@ -90,7 +90,8 @@ def submit(world: World, chain: Client, model_bytes: int, *options: str) -> byte
     before = {name for name, _ in chain.items(tasks.TASKS)}
     write_task(world.machines["submitter"].disk / "task.py", model_bytes)
     paying = ("--from", "//Submitter", "--yes", "--checkpoint-interval", "2")
-    world.run("submitter", "task", "submit", "task.py", *paying, *options)
+    consent = () if "--for" in options else ("--public",)
+    world.run("submitter", "task", "submit", "task.py", *paying, *consent, *options)
     (name,) = until(lambda: {name for name, _ in chain.items(tasks.TASKS)} - before)
     return name
 

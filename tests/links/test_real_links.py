@@ -67,7 +67,7 @@ def test_a_large_task_settles_over_real_links_when_a_node_dies_and_nobody_is_fin
         public = world.url_of("public-1", "public-2")
         start_workers(world, chain, public)
         write_task(world.machines["submitter"].disk / "task.py", MODEL_BYTES)
-        paying = ("--from", "//Submitter", "--url", public, "--yes")
+        paying = ("--from", "//Submitter", "--url", public, "--public", "--yes")
         world.run("submitter", "task", "submit", "task.py", "--checkpoint-interval", "2", *paying)
         ((name, _),) = until(lambda: list(chain.items(tasks.TASKS)))
 
