@@ -35,7 +35,8 @@ UNCHANGED = "so nothing was trained or paid. Pass advance=True to train further 
 OPTIMIZER_RESET = Difference(
     Kind.LOOP,
     "An earlier call has trained this model with this optimizer, but without advance=True, so its moments and its "
-    "schedule would start again. Pass advance=True to each call to continue them, or build a new optimizer.",
+    "schedule would start again. Pass advance=True to each call to continue them, or build a new optimizer. To "
+    "start the training again, build the model again too.",
 )
 _left_behind = WeakSet[Optimizer]()
 """The optimizers whose state, or whose scheduler, lacks the updates of a call that did not advance."""

@@ -117,7 +117,7 @@ def test_an_interrupted_call_is_resumed_and_a_trained_model_trains_further(
     first = find_task("Sequential", me.client)
     assert me.client.read(groups.READERS, first) is not None
     assert not same(model, setup()[0])
-    solvent.train(model, loss, optimizer, (X, Y), steps=20, budget=2, name="further", request=request)
+    solvent.train(model, loss, optimizer, (X, Y), steps=20, budget=2, name="further", request=request, accept="loop")
     assert me.client.read(tasks.TASKS, find_task("further", me.client)).spec.base == first
 
 

@@ -304,7 +304,8 @@ def test_the_folder_of_another_training_is_refused_before_training(tmp_path: Pat
 
 @pytest.mark.thorough
 def test_a_cell_that_is_run_twice_is_not_told_to_delete_its_folder(tmp_path: Path) -> None:
-    objects = build()
+    model, _ = build()
+    objects = (model, optim.SGD(model.parameters(), lr=0.1))  # one with moments is refused earlier
     train(objects, steps=2, certify=tmp_path / "model", **LOCAL)
     with pytest.raises(InvalidRequest, match=r"would train it further\. To start again, build the model again"):
         train(objects, steps=2, certify=tmp_path / "model", **LOCAL)
