@@ -51,6 +51,7 @@ from solvent.ml.submitter.local.terms import read_device
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.tasks.publication import with_consent
 from solvent.ml.submitter.train import _connected
+from solvent.ml.turns import taking_turn
 from solvent.terminal import print_line
 from solvent.user_warnings import warn_user
 
@@ -273,6 +274,7 @@ class SolventLM(HFLM):  # type: ignore[misc]
         tokens = [*context, *continuation][-self.max_length - 1 : -1]
         return _Row(tuple(tokens), tuple(continuation))
 
+    @taking_turn()
     def _evaluate(self, configs: Sequence[EvaluationConfig]) -> list[Columns]:
         if stand_in := get_stand_in():
             return [evaluation.rows for evaluation in stand_in.evaluate(configs)]

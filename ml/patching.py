@@ -7,6 +7,8 @@ from contextlib import ExitStack, contextmanager
 from types import ModuleType
 from typing import Any
 
+from solvent.ml.turns import suspended_by
+
 _ABSENT = object()
 
 
@@ -43,16 +45,29 @@ def assigning_by_setattr(owner: Any, name: str, value: Any) -> Iterator[None]:
     """Assign one attribute in this block, for an owner that may keep it in a slot or pass it on to another object."""
     own = getattr(owner, "__dict__", {}).get(name, _ABSENT)  # `getattr` would unwrap a static or class method
     before = getattr(owner, name, _ABSENT) if own is _ABSENT else own
-    setattr(owner, name, value)
-    try:
-        yield
-    finally:
+
+    def undo() -> None:
         if own is not _ABSENT:
             setattr(owner, name, own)
         else:
             delattr(owner, name)  # so that an inherited attribute is inherited again
             if before is not _ABSENT and not hasattr(owner, name):
                 setattr(owner, name, before)
+
+    @contextmanager
+    def suspending() -> Iterator[None]:
+        undo()
+        try:
+            yield
+        finally:
+            setattr(owner, name, value)
+
+    setattr(owner, name, value)
+    try:
+        with suspended_by(suspending):
+            yield
+    finally:
+        undo()
 
 
 @contextmanager

@@ -23,8 +23,10 @@ from solvent.ml.training.bundle import (
     Bundle,
     BundleRecord,
 )
+from solvent.ml.turns import taking_turn
 
 
+@taking_turn()
 @naming_untested_versions()
 @collecting_only_new_objects()
 @with_large_frame_stack

@@ -13,6 +13,7 @@ from solvent import errors
 from solvent.client import Client
 from solvent.development import require_alive
 from solvent.ml.submitter.errors import MarketBusy
+from solvent.ml.turns import leaving_turn
 from solvent.runtime.errors import SolventError
 from solvent.terminal import get_logger
 from solvent.websocket import Subscription
@@ -97,7 +98,8 @@ def repeat(
                     return
                 reported_obstacle = ""
                 pause = FIRST_PAUSE
-                new_heads = _await_block(client, new_heads, min(TICK_SECONDS, deadline - time.monotonic()))
+                with leaving_turn():
+                    new_heads = _await_block(client, new_heads, min(TICK_SECONDS, deadline - time.monotonic()))
             except SolventError as error:
                 if not is_transient(error):
                     raise
@@ -117,7 +119,8 @@ def repeat(
                     yield Waiting(f"{obstacle}; waiting, and trying again.")
                 # Backing off relieves a busy node. One that is down gains nothing by it.
                 seconds = FIRST_PAUSE if is_unreachable else pause
-                time.sleep(max(0, min(seconds, deadline - now)))
+                with leaving_turn():
+                    time.sleep(max(0, min(seconds, deadline - now)))
                 pause = min(2 * pause, LONGEST_PAUSE)
             if time.monotonic() >= deadline:
                 return

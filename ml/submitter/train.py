@@ -24,6 +24,7 @@ from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.run import connect
 from solvent.ml.submitter.tasks.publication import require_consent_unless_resumable, with_consent
 from solvent.ml.torch_version import warn_if_torch_is_untested
+from solvent.ml.turns import taking_turn
 from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
@@ -36,6 +37,11 @@ Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
 NOT_REFUSALS = (BudgetExceeded, NoResult, ChainRefused, RunBusy, ClientError)
 """The errors that come from the price or the network, whatever trainer and libraries the script uses."""
+ONE_MODEL = (
+    "solvent.train takes one model and one optimizer: make the models layers of one nn.Module whose forward() calls "
+    "them, and give the optimizer a parameter group for each. For several optimizers, as in a GAN, write a task file "
+    "with its own step (docs/reference/models.md#custom-training-steps)"
+)
 
 
 class Variables(TypedDict, total=False):
@@ -73,11 +79,11 @@ def without_traceback(function: Callable[Arguments, Result]) -> Callable[Argumen
 
 
 def never_silent(function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
-    """Run a call within `breaking_silence`. As a decorator itself, that would pass for the caller in warnings."""
+    """Run a call in its turn, within `breaking_silence`. As decorators, those would pass for the caller in warnings."""
 
     @wraps(function)
     def call(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
-        with breaking_silence():
+        with taking_turn(), breaking_silence():
             return function(*args, **kwargs)
 
     return call
@@ -100,6 +106,8 @@ def _supporting_libraries(function: Callable[Arguments, Result]) -> Callable[Arg
         is_lightning_trainer = len(positional) == 1 and hasattr(positional[0], "fit_loop")
         if is_lightning_trainer and "model" in kwargs:  # Python would bind the trainer to `model` too
             positional.append(kwargs.pop("model"))
+        if len(positional) > 4 and all(hasattr(argument, "forward") for argument in positional[:2]):
+            raise InvalidRequest(ONE_MODEL)  # (model, model, loss, ...), for which Python would only count arguments
         trainer = positional[0] if positional else kwargs.get("model")
         with naming_untested_versions(*NOT_REFUSALS), naming_trainer(trainer, *NOT_REFUSALS):
             return function(*positional, **kwargs)
@@ -264,14 +272,18 @@ def _read_arguments(
 
 def _validate_plain_call(model: Any, optimizer: Any, data: Any, unknown_keywords: Collection[str]) -> None:
     """Raise `InvalidRequest` if a call without a library's trainer has an unknown argument, or lacks one."""
+    from torch import nn
+
     if unknown_keywords:
         keyword = next(iter(unknown_keywords))
         raise InvalidRequest(f"solvent.train has no argument `{keyword}`; help(solvent.train) lists them")
-    if optimizer is None or data is None:
-        missing = "an optimizer" if optimizer is None else "data"
+    if isinstance(model, list | tuple | dict) or isinstance(optimizer, list | tuple | dict):
+        raise InvalidRequest(ONE_MODEL)
+    if optimizer is None or data is None or not isinstance(model, nn.Module):
+        missing = " without an optimizer" if optimizer is None else " without data" if data is None else " as the model"
         raise InvalidRequest(
             "solvent.train takes (model, loss or None, optimizer, data), a Trainer, or a LightningModule with its "
-            f"loader; it got a {type(model).__name__} without {missing}"
+            f"loader; it got a {type(model).__name__}{missing}"
         )
 
 
