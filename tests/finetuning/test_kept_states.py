@@ -51,7 +51,7 @@ class Slope(nn.Module):
         self.weight = nn.Parameter(torch.ones(1, 1))
 
     def forward(self, x: Tensor, labels: Tensor) -> dict[str, Tensor]:
-        return {"loss": nn.functional.mse_loss(x @ self.weight, labels)}
+        return {"loss": nn.functional.mse_loss(x @ self.weight, labels), "logits": x}
 
 
 def build(folder: str, *callbacks: Any, best_part: int = 3, **settings: Any) -> Any:
@@ -233,6 +233,20 @@ def test_other_rows_get_their_own_metrics_although_the_first_ones_agree(notebook
     solvent.train(other := build_with("other", 2.2), **notebook.terms)
     assert describe(other)["losses"][2] == pytest.approx(describe(first)["losses"][2], rel=1e-3)
     assert_as_in_library(other, build_with("plain", 2.2))
+    assert len(notebook.tasks) == 1
+
+
+@pytest.mark.thorough
+def test_a_changed_metric_is_computed_although_its_first_value_agrees(notebook: Notebook) -> None:
+    def train(threshold: float) -> list[float]:
+        trainer = build("out", **EVALUATED)
+        model = trainer.model
+        trainer.compute_metrics = lambda _: {"above": float(model.weight.item() > threshold)}
+        solvent.train(trainer, **notebook.terms)
+        return [entry["eval_above"] for entry in trainer.state.log_history if "eval_above" in entry]
+
+    assert train(9.0) == [0] * PARTS
+    assert train(1.5) == [0, 0, 1, 1, 1, 1]
     assert len(notebook.tasks) == 1
 
 

@@ -7,6 +7,7 @@ import inspect
 import sys
 from operator import attrgetter
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from accelerate import Accelerator
@@ -17,7 +18,7 @@ import solvent
 from solvent.ml.capture.frontends.task_file import from_task_file
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.libraries import hugging_face
-from solvent.ml.capture.frontends.trainers.libraries.replaced_names import OF_TRAINERS
+from solvent.ml.capture.frontends.trainers.libraries.replaced_names import OF_TRAINERS, validate_replaced_names
 from solvent.ml.submitter.errors import BudgetExceeded
 from tests.finetuning.trainers_in_parts import make
 from tests.support.notebook import Notebook
@@ -69,6 +70,13 @@ def test_a_missing_name_is_refused_before_paying(
     with pytest.raises(UnsupportedTrainer, match=rf"{library} \S+ has no \S+\.{name}, .*--upgrade '{library}>="):
         solvent.train(trainer, **notebook.terms)
     assert not notebook.tasks
+
+
+def test_kto_of_an_old_release_asks_for_a_later_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "trl", SimpleNamespace(__version__="1.0.0"))
+    trainer = type("KTOTrainer", (), {"__module__": "trl.experimental.kto.kto_trainer"})()
+    with pytest.raises(UnsupportedTrainer, match=r"trl 1\.0\.0 has no .*'trl>=1\.20,"):
+        validate_replaced_names(trainer)
 
 
 @pytest.mark.extended

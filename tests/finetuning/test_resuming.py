@@ -178,8 +178,7 @@ def test_lightning_saves_no_checkpoint_with_the_weights_of_a_later_update(tmp_pa
         return steps
 
     assert list_saved(tmp_path / "latest", 2) == [4]
-    with pytest.warns(UserWarning, match="ModelCheckpoint did not write its last checkpoint"):
-        assert list_saved(tmp_path / "rare", 3, every_n_epochs=2) == []
+    assert list_saved(tmp_path / "rare", 5, every_n_epochs=2) == [8]
 
 
 def test_a_finished_script_pays_nothing_if_it_ended_in_the_middle_of_an_epoch(

@@ -10,6 +10,7 @@ from typing import Any
 
 from torch import Tensor
 
+from solvent.ml.capture.frontends.trainers.evaluation_draws import EvaluationLoader
 from solvent.ml.capture.frontends.trainers.guards.length_guard import Length
 from solvent.ml.capture.frontends.trainers.guards.transcript import Settings
 from solvent.ml.capture.frontends.trainers.guards.wrapper_guard import Method
@@ -105,6 +106,14 @@ class Library(ABC):
     @abstractmethod
     def _list_loaders(self) -> Sequence[Any]:
         """Return the running loop's loaders of training data."""
+
+    @abstractmethod
+    def _list_evaluation_loaders(self, is_first: bool) -> Sequence[EvaluationLoader]:
+        """Return what the running loop's next evaluation reads, which may be its first."""
+
+    @abstractmethod
+    def _digest_metrics(self) -> str:
+        """Return the `digest_metrics` of the code and the settings that decide an evaluation's results."""
 
     @abstractmethod
     def _list_schedulers(self) -> Sequence[Any]:

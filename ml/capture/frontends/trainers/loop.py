@@ -29,6 +29,7 @@ from solvent.ml.capture.data_dependent.idle_branches import refuse_idle_branches
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.frontends.trainers.checkpoints import loading_only_options
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer as UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.evaluation_draws import draw_as_evaluation
 from solvent.ml.capture.frontends.trainers.guards.clipping import Clipping
 from solvent.ml.capture.frontends.trainers.guards.comparisons import (
     untraced,
@@ -145,6 +146,10 @@ class LibraryLoop(Library):
         """The updates after which the loop saves a checkpoint only if a part ends there anyway."""
         self._epoch_starts: set[int] = set()
         """The updates after which an epoch begins with a hook of the user's."""
+        self._evaluations: set[int] = set()
+        """The updates after which the dry run would have evaluated."""
+        self._drawn_evaluations: set[int] = set()
+        """Those whose draws the running loop has taken."""
         self._last_update = 0
         """Of the recorded training; 0 until that is recorded. Later runs add no stops, since they may end early."""
         self._observed = _Observations()
@@ -241,10 +246,35 @@ class LibraryLoop(Library):
         if not self._last_update:
             self.optional_stops.add(self._updates)
 
+    def _note_last_saves(self, updates: Iterable[int]) -> None:
+        """Note that the checkpoints which the running loop ends with are of these earlier updates."""
+        if not self._last_update:
+            self._reads.update(updates)
+
     def _note_epoch_start(self) -> None:
         """Note that the running loop begins an epoch with a hook of the user's."""
         if not self._last_update:
             self._epoch_starts.add(self._updates)
+
+    def _note_evaluation(self) -> None:
+        """Note that a quiet run would evaluate now, and take those draws."""
+        if not self._last_update:
+            self._evaluations.add(self._updates)
+        self._take_evaluation_draws()
+
+    def _list_data_generators(self) -> list[torch.Generator]:
+        with keeping_generators(list_data_roots(self._list_loaders())) as generators:
+            return generators
+
+    def _take_evaluation_draws(self) -> None:
+        """Advance the loop's random numbers as the loaders of the evaluation would that the dry run had here."""
+        if self._updates not in self._evaluations or self._updates in self._drawn_evaluations:
+            return
+        loaders = self._list_evaluation_loaders(is_first=not self._drawn_evaluations)
+        shared = self._list_data_generators()
+        self._drawn_evaluations.add(self._updates)
+        with self._streams.anticipating(shared):
+            draw_as_evaluation(loaders, shared)
 
     @contextmanager
     def _evaluating(self) -> Iterator[None]:
@@ -262,6 +292,7 @@ class LibraryLoop(Library):
     def _run(self, step: Step, after_update: Callable[[], None], is_quiet: bool = True) -> Any:
         """Run the loop once. The guards know this method's frame by its name, which is `callers.ENTRY`."""
         self._updates = 0
+        self._drawn_evaluations = set()
         self._latest_loss = 1.0
         self._hooks = HookGuard(self._guard, self._wrappers, self._streams, self._count_updates, self.report_difference)
         self._after_update = after_update
@@ -399,6 +430,7 @@ class LibraryLoop(Library):
         self._reads = set()
         self.optional_stops = set()
         self._epoch_starts = set()
+        self._evaluations = set()
         self._last_update = 0
         self._guard = Guard(self.model, self._list_roots, self._list_loaders, self._list_schedulers)
         self._streams = RandomStreams()
@@ -565,6 +597,7 @@ class LibraryLoop(Library):
         part_ends.before_save = before_save
         part_ends.before_end = before_end
         part_ends.history = history or StopHistory()
+        part_ends.metrics_digest = self._digest_metrics() if part_ends.history.lacks_rows else ""
 
         def find_stop() -> int:
             return next(stop for stop in self.stops if stop > self._updates)

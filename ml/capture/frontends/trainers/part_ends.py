@@ -36,6 +36,8 @@ class PartEnds:
         self.before_save: BeforeSave = lambda _: None
         self.before_end: Callable[[], None] = lambda: None
         self.history = StopHistory()
+        self.metrics_digest = ""
+        """Of the metrics' code, from before the loop has changed any variable."""
         self._is_evaluating = False
         self._guard = guard
         self._streams = streams
@@ -64,7 +66,7 @@ class PartEnds:
         if not self._is_at_stop or self._guard.is_in_hook or self._is_evaluating:
             return evaluate()
         if self.history.lacks_rows:
-            self.history.note_rows(digest_datasets(list_datasets()))
+            self.history.note_rows(f"{digest_datasets(list_datasets())} {self.metrics_digest}")
         recalled = self.history.recall_evaluation()
         if recalled is not None:
             with repeating_draws(self._streams.borrowed, recalled.draws):

@@ -1,7 +1,8 @@
 """`RandomStreams`: separate random numbers for a loop's batches and for all that runs between them.
 
 The dry run has no callbacks and no evaluation. If these drew from the loop's stream in the replay, it would shuffle and
-augment differently, and its batches could not be compared with the recorded ones.
+augment differently, and its batches could not be compared with the recorded ones. So where the loop evaluates, every
+run takes only the draws of the evaluation's loaders from its stream, which keeps the order of the library's own loop.
 
 Afterwards each of PyTorch's generators has advanced as far as with a single stream. A script may draw the data of its
 next call from it.
@@ -26,6 +27,7 @@ from torch import Tensor
 from solvent.ml.patching import assigning
 from solvent.ml.samples.global_generators import GeneratorStates
 from solvent.ml.samples.recording import seeded
+from solvent.ml.turns import suspended_by
 
 SEARCHED_WORDS = (2**6, 2**12, 2**18, 2**24)
 """How far a generator's stream is searched for a later state, in turn."""
@@ -64,7 +66,7 @@ class RandomStreams:
         self.seeder = ""
         self._script_state = GeneratorStates.read()
         try:
-            with seeded(seed):
+            with seeded(seed), suspended_by(self.of_script):
                 self._loop_start = torch.get_rng_state()
                 yield
                 self._note_loop_draws()
@@ -131,6 +133,15 @@ class RandomStreams:
             yield
         for generator, state in states.items():
             self._owed_words[generator] += _count_words(state, generator.get_state())
+
+    @contextmanager
+    def anticipating(self, generators: Iterable[torch.Generator]) -> Iterator[None]:
+        """Draw from the loop's stream and ``generators`` in this block what an evaluation then draws again."""
+        states = {generator: generator.get_state() for generator in (torch.default_generator, *generators)}
+        yield
+        if not self._is_quiet:
+            for generator, state in states.items():
+                self._owed_words[generator] -= _count_words(state, generator.get_state())
 
     def _switch_to_loop(self, state: GeneratorStates) -> None:
         state.restore()

@@ -20,7 +20,7 @@ class Evaluation:
     tables: MetricTables
     draws: Draws
     rows: str = ""
-    """The `digest_datasets` of the call that ran it."""
+    """The `digest_datasets` and the `digest_metrics` of the call that ran it."""
 
 
 @dataclass(frozen=True)
@@ -52,7 +52,7 @@ class StopHistory:
     """Whether it needs `note_rows` before the next evaluation."""
 
     def note_rows(self, digest: str) -> None:
-        """Note the `digest_datasets` of what this call evaluates."""
+        """Note the `Evaluation.rows` of this call."""
 
     def note_read(self) -> None:
         """Note that code reads the weights which a repeated call would have to run again."""

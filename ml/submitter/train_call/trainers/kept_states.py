@@ -5,8 +5,9 @@ other, only the results of its evaluations stay. A repeated call *skips* such a 
 and writes no checkpoint, which the trainer would delete anyway.
 
 The evaluation is no part of what identifies a training. So the first evaluated state stays too, and is evaluated in
-every call. If its rows or results differ, or the trainer keeps other checkpoints, the records do not apply, and
-`deleted_states` gets the weights back. That can take days, so the records are kept for a user who undoes the change.
+every call. If its rows, its metrics' code or its results differ, or the trainer keeps other checkpoints, the records do
+not apply, and `deleted_states` gets the weights back. That can take days, so the records are kept for a user who undoes
+the change.
 
 All states stay if the user overrides a ``Trainer``'s logging, evaluating or saving, or has a hook for the evaluation's
 batches. So they do if Lightning validates with the user's ``on_validation_epoch_end``, or the module's
@@ -47,7 +48,7 @@ SKIPPING = (
     "The checkpoints that the trainer did not keep are deleted, and are not written again. From here on, an evaluation "
     "that an earlier call has made is not run again: its metrics are that call's."
 )
-OTHER_EVALUATION = "The evaluation has other rows or metrics than in the earlier call, so all later ones run again too."
+OTHER_EVALUATION = "The evaluation may have other rows or metrics than in the earlier call, so later ones run again."
 BEST_NOT_WRITTEN = (
     "the trainer now ends with {path} among its best checkpoints, but an earlier call found a better one, and deleted "
     "those weights. Repeat the call: it fetches or computes them, and nothing is paid twice"

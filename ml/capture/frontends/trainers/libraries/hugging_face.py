@@ -29,6 +29,7 @@ from solvent.ml.capture.decompose.fused_heads import with_plain_heads
 from solvent.ml.capture.frontends.trainers.callers import is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import skipping_first_call, skipping_idle_update
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.evaluation_draws import EvaluationLoader
 from solvent.ml.capture.frontends.trainers.guards.clipping import identify_trainable
 from solvent.ml.capture.frontends.trainers.guards.comparisons import refusing_unknown_comparisons
 from solvent.ml.capture.frontends.trainers.guards.data_guard import list_data_roots
@@ -53,6 +54,8 @@ from solvent.ml.capture.frontends.trainers.libraries.cross_encoders import (
     tokenize_pairs,
 )
 from solvent.ml.capture.frontends.trainers.libraries.hugging_face_stops import (
+    digest_evaluation,
+    list_evaluation_loaders,
     name_checkpoint,
     read_keep_policy,
     recording_evaluation,
@@ -120,6 +123,8 @@ class TransformersLoop(LibraryLoop):
         self.trainer = trainer
         self.seed = self.own_seed = trainer.args.seed
         self._keywords = keywords or {}
+        self._arguments = trainer.args
+        """The user's own. A quiet run has a changed copy."""
         self._state = trainer.state
         self._own_optimizer: torch.optim.Optimizer | None = None
         self._own_loss = bind_late(trainer, "compute_loss")
@@ -191,6 +196,12 @@ class TransformersLoop(LibraryLoop):
 
     def read_keep_policy(self) -> KeepPolicy:
         return read_keep_policy(self.trainer)
+
+    def _list_evaluation_loaders(self, is_first: bool) -> Sequence[EvaluationLoader]:
+        return list_evaluation_loaders(self.trainer, self._arguments.dataloader_persistent_workers and not is_first)
+
+    def _digest_metrics(self) -> str:
+        return digest_evaluation(self.trainer)
 
     def _list_best_checkpoints(self) -> list[Path]:
         step = self.trainer.state.best_global_step
@@ -295,6 +306,8 @@ class TransformersLoop(LibraryLoop):
             stack.enter_context(self._watching(_unwrap_optimizer(trainer.optimizer), is_quiet))
             stack.enter_context(assigning(trainer, compute_loss=compute_loss))
             stack.enter_context(self._wrappers.guarding(trainer, *OF_THE_LOSS))
+            if self._arguments.eval_on_start:
+                stack.enter_context(surrounding(trainer, "_run_epoch", self._after_first_evaluation))
             keywords = {name: value for name, value in self._keywords.items() if name != RESUME}
             if self.checkpoint is not None:
                 keywords[RESUME] = self.checkpoint
@@ -302,6 +315,12 @@ class TransformersLoop(LibraryLoop):
                 if self._is_checkpoint_loaded:
                     stack.enter_context(skipping_first_call(trainer, "_load_from_checkpoint"))
             return trainer.train(**keywords)
+
+    @contextmanager
+    def _after_first_evaluation(self) -> Iterator[None]:
+        if not self._updates:
+            self._note_evaluation()
+        yield
 
     def _prepare_batch(self, inputs: Mapping[str, Any], count: Any, images: ImageBatches) -> dict[str, Any]:
         """Return the fields to record of a batch. `_as_one_program` gives them back to the library's loss."""
@@ -324,6 +343,7 @@ class TransformersLoop(LibraryLoop):
             stack.enter_context(assigning(trainer, _get_grad_norm=lambda *_, **__: self._logs.gradient_norm))
             stack.enter_context(assigning(trainer, _maybe_log_save_evaluate=self._with_current_weights()))
             stack.enter_context(surrounding(trainer, "_maybe_log_save_evaluate", self._streams.of_script))
+            stack.enter_context(surrounding(trainer, "_maybe_log_save_evaluate", self._after_evaluation_draws))
             stack.enter_context(self._following_stops())
             stack.enter_context(surrounding(trainer, "evaluate", self._evaluating))
             # As in the dry run: workers that persist draw other random numbers, and checkpointing changes the forward.
@@ -345,6 +365,11 @@ class TransformersLoop(LibraryLoop):
             if is_users_hook(trainer, "log"):
                 stack.enter_context(self._hooks.surround_own(trainer, "log"))
             yield
+
+    @contextmanager
+    def _after_evaluation_draws(self) -> Iterator[None]:
+        self._take_evaluation_draws()
+        yield
 
     @property
     def _is_loss_estimated(self) -> bool:
@@ -495,6 +520,8 @@ class TransformersLoop(LibraryLoop):
         control = self.trainer.control
         if control.should_evaluate or control.should_save:
             self._note_read()
+        if control.should_evaluate:
+            self._note_evaluation()
         control.should_evaluate = False
         control.should_save = False
         control.should_log = False

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import copy
+import re
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 from transformers import Trainer, TrainerCallback
 from transformers.trainer_utils import PREFIX_CHECKPOINT_DIR
 
+from solvent.ml.capture.frontends.trainers.evaluation_draws import EvaluationLoader
 from solvent.ml.capture.frontends.trainers.libraries.hugging_face_support import (
     has_hook_between_updates,
     has_intervening_code,
     has_users_hook,
     list_local_features,
 )
+from solvent.ml.capture.frontends.trainers.metric_code import digest_metrics
 from solvent.ml.capture.frontends.trainers.patching import list_overridden
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy, MetricTables
 from solvent.ml.capture.host.user_code import is_users
@@ -24,6 +27,10 @@ from solvent.ml.patching import assigning
 
 OF_KEEPING = ("save_strategy", "save_steps", "save_total_limit", "metric_for_best_model", "greater_is_better")
 """The arguments that decide which checkpoints stay."""
+OF_METRICS = ("compute_metrics", "preprocess_logits_for_metrics", "compute_loss_func", "evaluator", "data_collator")
+"""The attributes of a trainer that decide an evaluation's results."""
+OF_EVALUATING = re.compile(r"generat|label_names|include_for_metrics|prediction_loss_only|_full_eval|eval_metrics")
+"""Finds the arguments that do."""
 
 
 def read_keep_policy(trainer: Any) -> KeepPolicy:
@@ -41,6 +48,26 @@ def read_keep_policy(trainer: Any) -> KeepPolicy:
         needs_every_state=has_hook_between_updates(trainer) or has_users_hook(trainer, "on_prediction_step"),
         only_saves=not (has_save_hook or has_own_code or list_local_features(trainer)),
     )
+
+
+def list_evaluation_loaders(trainer: Any, has_running_workers: bool) -> list[EvaluationLoader]:
+    """Return new loaders like those of the trainer's evaluation, without Accelerate's wrappers."""
+    datasets = trainer.eval_dataset
+    loaders = []
+    # The trainer would keep a loader whose workers persist. A custom evaluation may have data that it cannot load.
+    with assigning(trainer.args, dataloader_persistent_workers=False), suppress(Exception):
+        for name in datasets if isinstance(datasets, dict) else [None]:
+            loader = trainer.get_eval_dataloader(name)
+            loaders.append(EvaluationLoader(getattr(loader, "base_dataloader", loader), None, has_running_workers))
+    return loaders
+
+
+def digest_evaluation(trainer: Any) -> str:
+    """Return the `digest_metrics` of a trainer."""
+    arguments = {name: value for name, value in vars(trainer.args).items() if OF_EVALUATING.search(name)}
+    replaced = [value for name, value in vars(trainer).items() if callable(getattr(type(trainer), name, None))]
+    functions = [getattr(trainer, name, None) for name in OF_METRICS]
+    return digest_metrics(trainer, [arguments, replaced, functions, type(trainer.model)])
 
 
 def name_checkpoint(trainer: Any, step: int) -> Path:

@@ -23,6 +23,7 @@ from torch.utils._pytree import tree_leaves, tree_map
 from solvent.ml.capture.frontends.trainers.callers import is_users_hook
 from solvent.ml.capture.frontends.trainers.checkpoints import saving_between_parts, skipping_first_call
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
+from solvent.ml.capture.frontends.trainers.evaluation_draws import EvaluationLoader, draw_as_evaluation
 from solvent.ml.capture.frontends.trainers.guards.comparisons import refusing_unknown_comparisons
 from solvent.ml.capture.frontends.trainers.guards.data_guard import list_data_roots
 from solvent.ml.capture.frontends.trainers.guards.gradient_hooks import refusing_new_parameter_hooks
@@ -51,6 +52,7 @@ from solvent.ml.capture.frontends.trainers.libraries.logged_metrics import Logge
 from solvent.ml.capture.frontends.trainers.libraries.replaced_names import validate_replaced_names
 from solvent.ml.capture.frontends.trainers.library import Counters, Step
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
+from solvent.ml.capture.frontends.trainers.metric_code import digest_metrics
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.frontends.trainers.patching import (
     aliasing,
@@ -104,6 +106,7 @@ class LightningLoop(LibraryLoop):
         self._configuration: list[Any] = []
         """A description of that result, from before any run changed it."""
         self._own_step = bind_late(module, "training_step")
+        self._sanity_steps = trainer.num_sanity_val_steps
         self._metrics = LoggedMetrics()
         self._output_names: set[str] = set()
         self._attribute_names = frozenset(vars(module))
@@ -192,7 +195,9 @@ class LightningLoop(LibraryLoop):
         module = self.module
         users_step = module.training_step
 
-        def training_step(batch: Any, *args: int, **kwargs: int) -> Tensor:
+        def training_step(batch: Any, *args: int, **kwargs: int) -> Any:
+            if self._running.validating or self._running.sanity_checking:  # validation_step has called it
+                return users_step(batch, *args, **kwargs)
             index = (*args, *kwargs.values())
             self._step_arguments = {"batch_idx": index[0]} if index else {}
             if self._created is None and self._guard.is_watching:
@@ -258,7 +263,7 @@ class LightningLoop(LibraryLoop):
         trainer = self.trainer
         stack.enter_context(without_scaling(getattr(trainer.precision_plugin, "scaler", None)))
         stack.enter_context(self._following_stops())
-        stack.enter_context(surrounding(trainer.fit_loop.epoch_loop.val_loop, "run", self._evaluating))
+        stack.enter_context(surrounding(trainer.fit_loop.epoch_loop.val_loop, "run", self._validating))
         stack.enter_context(surrounding(trainer, "_run_sanity_check", self._checking_sanity))
         stack.enter_context(self._metrics.hiding_updated_metrics())
         stack.enter_context(assigning(self.module, log=partial(log_as_unknown, self.module.log)))
@@ -275,6 +280,31 @@ class LightningLoop(LibraryLoop):
             bar.disable()
             stack.callback(bar.enable)
             stack.enter_context(surrounding(trainer.fit_loop.epoch_loop.val_loop, "run", self._printing_metrics))
+
+    @contextmanager
+    def _validating(self) -> Iterator[None]:
+        if not self.trainer.sanity_checking:
+            self._take_evaluation_draws()
+        with self._evaluating():
+            yield
+
+    def _list_evaluation_loaders(self, is_first: bool) -> Sequence[EvaluationLoader]:
+        validation = self._running.fit_loop.epoch_loop.val_loop
+        validation.setup_data()
+        if validation.skip:
+            return []
+        is_started = not is_first or self._has_sanity_check
+        return [
+            EvaluationLoader(
+                loader,
+                None if batches == math.inf else batches,
+                is_started and getattr(loader, "persistent_workers", False),
+            )
+            for loader, batches in zip(validation._combined_loader.flattened, validation.max_batches, strict=True)
+        ]
+
+    def _digest_metrics(self) -> str:
+        return digest_metrics(self.trainer, [self.module, self.trainer.limit_val_batches, self.trainer.precision])
 
     @contextmanager
     def _following_stops(self) -> Iterator[None]:
@@ -321,9 +351,23 @@ class LightningLoop(LibraryLoop):
         self._streams.align((stage, self._running.current_epoch))
         yield
 
+    @property
+    def _has_sanity_check(self) -> bool:
+        return bool(self._sanity_steps) and self.checkpoint is None
+
+    def _take_sanity_draws(self) -> None:
+        """Advance the generators that validation shares with training. Lightning resets only the global ones."""
+        shared = self._list_data_generators()
+        if shared and self._has_sanity_check:
+            with self._streams.anticipating(shared), self.library.utilities.seed.isolate_rng():
+                loaders = self._list_evaluation_loaders(is_first=True)
+                limit = None if self._sanity_steps == math.inf else self._sanity_steps
+                draw_as_evaluation([EvaluationLoader(evaluated.loader, limit) for evaluated in loaders], shared)
+
     @contextmanager
     def _checking_sanity(self) -> Iterator[None]:
         """Undo what the sanity check draws from the script's stream. Lightning does so only for the loop's."""
+        self._take_sanity_draws()
         with self._streams.of_script(), self.library.utilities.seed.isolate_rng():
             yield
 
@@ -486,6 +530,7 @@ class LightningLoop(LibraryLoop):
         trainer.callbacks = [*of_loop, self._build_watcher(callbacks)]
         trainer.loggers = []
         trainer.num_sanity_val_steps = 0
+        trainer._run_sanity_check = self._take_sanity_draws
         trainer.ckpt_path = None  # `find_checkpoint` has read it
         # With a minimum length it would not stop early.
         trainer.fit_loop.min_epochs = 0
@@ -523,6 +568,7 @@ class LightningLoop(LibraryLoop):
                 "val_check_interval a multiple of accumulate_grad_batches"
             )
         self._note_read()
+        self._note_evaluation()
 
     def _build_watcher(self, callbacks: Sequence[Any]) -> Any:
         """Return a callback that notes where the user's callbacks, or the module's hooks, may read the weights."""
@@ -533,6 +579,15 @@ class LightningLoop(LibraryLoop):
             if any(period and trainer.global_step % period == 0 for period in periods):
                 self._note_read()
 
+        last_saves: dict[int, int] = {}  # by a checkpoint's period in epochs
+
+        def after_epoch(trainer: Any, _: Any) -> None:
+            self._note_optional_stop()
+            for saver in list_savers(library, callbacks):
+                period = saver.every_n_epochs
+                if saver.save_top_k and period and (trainer.current_epoch + 1) % period == 0:
+                    last_saves[period] = self._updates
+
         watcher = library.Callback()
         watcher.on_train_start = lambda trainer, _: self._metrics.begin_quiet_run(trainer)
         watcher.on_train_batch_end = after_batch
@@ -540,7 +595,8 @@ class LightningLoop(LibraryLoop):
         if has_reading_callback or list_overridden(self.module, library.LightningModule, "on_train_epoch_end"):
             watcher.on_train_epoch_end = lambda *_: self._note_read()
         elif any(is_kind(library, callback, ["ModelCheckpoint"]) for callback in callbacks):
-            watcher.on_train_epoch_end = lambda *_: self._note_optional_stop()
+            watcher.on_train_epoch_end = after_epoch
+            watcher.on_train_end = lambda *_: self._note_last_saves(last_saves.values())
         if any(is_users_hook(owner, "on_train_epoch_start") for owner in (*callbacks, self.module)):
             watcher.on_train_epoch_start = lambda *_: self._note_epoch_start()
         return watcher

@@ -44,6 +44,8 @@ OF_MODULES = (
     ("transformers.Trainer", "transformers", "utils.import_utils.is_fake_tensor"),
     ("trl.KTOTrainer", "trl", "trainer.kto_trainer.torch"),
 )
+LOWEST_TESTED = {"trl.KTOTrainer": "1.20"}
+"""The trainers that need a later release than their library's oldest. TRL 1.0 has another implementation of KTO."""
 
 
 def validate_replaced_names(trainer: Any) -> None:
@@ -51,20 +53,21 @@ def validate_replaced_names(trainer: Any) -> None:
     bases = {f"{kind.__module__.partition('.')[0]}.{kind.__name__}" for kind in type(trainer).__mro__}
     for base, library, paths in OF_TRAINERS:
         if base in bases:
-            _require(trainer, type(trainer).__name__, paths, library)
+            _require(trainer, type(trainer).__name__, paths, library, base)
     for base, library, paths in OF_MODULES:
         if base in bases:
-            _require(sys.modules[library], library, paths, library)
+            _require(sys.modules[library], library, paths, library, base)
 
 
-def _require(owner: Any, owner_name: str, paths: str, library: str) -> None:
+def _require(owner: Any, owner_name: str, paths: str, library: str, base: str) -> None:
     for path in paths.split():
         try:
             attrgetter(path)(owner)
         except AttributeError:
-            tested = TESTED[library]
+            tested = TESTED[library]._replace(lowest=LOWEST_TESTED.get(base, TESTED[library].lowest))
+            version = get_loaded_version(library)
             raise UnsupportedTrainer(
-                f"{tested.package} {get_loaded_version(library)} has no {owner_name}.{path}, which Solvent replaces to "
-                f"run the training: `pip install --upgrade '{tested.package}{tested.specifier}'` installs a "
-                "release that has it"
+                f"{tested.package} {version} has no {owner_name}.{path}, which Solvent replaces to "
+                f"run the training: `pip install --upgrade '{tested.package}{tested.specifier},!={version}'` installs "
+                "a release that has it"
             ) from None
