@@ -18,6 +18,7 @@ from solvent.cli.paths import UserPath
 from solvent.cli.prompts import confirm
 from solvent.cli.suri import read_secret
 from solvent.cli.task.options import (
+    ACCEPT,
     BUDGET,
     COUNT,
     JSON,
@@ -32,6 +33,7 @@ from solvent.cli.task.options import (
 )
 from solvent.client import Client
 from solvent.ml.submitter import Request, Start
+from solvent.ml.submitter.acceptance import read_accept
 from solvent.terminal import print_line
 
 TERMS = (
@@ -68,6 +70,7 @@ TERMS = (
     help="full: verifiers replay every segment. sampled: only a random sample of them.",
 )
 @declared_options(TERMS)
+@ACCEPT
 @PAYER
 @BUDGET
 @YES
@@ -84,6 +87,7 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
     from solvent.ml.submitter.evaluate_call.runs import Payment
     from solvent.ml.submitter.evaluate_call.stages import (
         open_folder,
+        require_intended,
         run_evaluations,
         with_requested_weights,
     )
@@ -102,8 +106,9 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
         model = with_requested_weights(client, built.model, request)
         config = built.describe(model, options["data"], batch_size=options["batch_size"])
         payment = Payment(secret_key, client, options["budget"], confirm_price)
-        if config.doubt:
-            print_line(f"Warning: {config.doubt}.")
+        require_intended(
+            config, built.trainer, read_accept(options["accept"]), lambda text: print_line(f"Warning: {text}.")
+        )
         (evaluation,) = run_evaluations(payment, [config], request, folder, options["called"])
     if as_json:
         print_json(

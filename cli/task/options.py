@@ -252,7 +252,7 @@ ACCEPT = option(
     "--accept",
     type=click.Choice([kind.value for kind in Kind]),
     multiple=True,
-    help="Train in spite of this known difference from the file's own training; repeatable.",
+    help="Allow this known difference from the file's own code; repeatable.",
 )
 model_option = partial(option, "--out", type=OUTPUT_FILE, default=Path("model.safetensors"), show_default=True)
 threads_option = partial(option, "--threads", default=2, show_default=True, type=click.IntRange(1, MAX_THREADS))

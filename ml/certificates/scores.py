@@ -242,7 +242,7 @@ def _as_certified(verified: Verified, describe: Describe) -> Recall:
             config = describe_scorer(score.scorer)
             # An honest score may be of another output.
             if config.is_guessed and not _is_evaluation_of(verified, score, config):
-                raise CannotLoad(f"in your evaluation, {config.doubt}")
+                raise CannotLoad(f"in your evaluation, {config.doubt or 'another output of the model fits too'}")
             by_path[score.path] = config
         return by_path[score.path]
 

@@ -6,11 +6,12 @@ This module checks the arguments and connects. `solvent.ml.submitter.evaluate_ca
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from solvent.interception import get_stand_in
+from solvent.ml.submitter.acceptance import read_accept
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.tasks.publication import with_consent
@@ -43,6 +44,7 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     local: bool | str = False,
     name: str | None = None,
     public: bool = False,
+    accept: str | Iterable[str] = (),
 ) -> Evaluation:
     """Score ``model`` on every row of ``data`` once, and return the metrics and each row's results.
 
@@ -75,6 +77,7 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     :param name: the run's name on this machine. If another release may have paid for this evaluation, the call asks for
         one: that task's id returns its score, and a new name evaluates again.
     :param public: lets everybody read the rows, their labels and the weights, as in `solvent.train`.
+    :param accept: the names of known differences from your own evaluation to allow, as a refusal gives them.
     :raises BudgetExceeded: if the price exceeds ``budget``, or you decline it.
     :raises NoResult: if the task ends without results, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for unreadable data, an ambiguous output or target, or a model that is unsupported or whose
@@ -89,6 +92,7 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
         describe_local,
         describe_requested,
         open_folder,
+        require_intended,
         run_evaluations,
         run_local_evaluations,
     )
@@ -99,7 +103,9 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     request = with_consent(request, public)
     confirm = partial(ask_user, verb="evaluate") if limit is None else lambda _: None
     has_trainer = is_trainer(model)
-    folder = open_folder(certify, dataset, model if has_trainer else None, include_data, is_local=local is not False)
+    trainer = model if has_trainer else None
+    accepted = read_accept(accept)
+    folder = open_folder(certify, dataset, trainer, include_data, is_local=local is not False)
     processor = None
     if has_trainer:
         model, data, processor = split_trainer(model, data)
@@ -122,8 +128,10 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
         validate_local(request)
         with exposing_scales(model):
             config = describe_local(model, describe, has_trainer)
+            require_intended(config, trainer, accepted)
             return run_local_evaluations(device, [config], request, folder)[0]
     with exposing_scales(model), _connected(account) as (secret_key, client):
         payment = Payment(secret_key, client, limit, confirm)
         config = describe_requested(payment, model, describe, request, has_trainer)
+        require_intended(config, trainer, accepted)
         return run_evaluations(payment, [config], request, folder, name)[0]

@@ -22,6 +22,7 @@ from solvent.ml.capture.evaluation.config import as_evaluated, describe_evaluati
 from solvent.ml.capture.evaluation.programs import build_step, build_task_step
 from solvent.ml.certificates.loading import CannotLoad, load_with_library
 from solvent.ml.submitter import Hosting
+from solvent.ml.submitter.errors import KnownDifference
 from solvent.ml.submitter.evaluate_call import stages
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.runtime.pallets import tasks
@@ -259,7 +260,7 @@ def test_an_encoder_skips_padding_and_keeps_its_bits() -> None:
         assert all(other.rows[name].tobytes() == first.rows[name].tobytes() for name in first.rows)
 
 
-def test_a_trainer_that_predicts_otherwise_than_its_model_on_single_rows_is_warned_of() -> None:
+def test_a_trainer_that_predicts_otherwise_than_its_model_on_single_rows_is_refused() -> None:
     class Adjusting(transformers.Trainer):
         def prediction_step(self, *arguments: Any, **options: Any) -> Any:
             loss, logits, labels = super().prediction_step(*arguments, **options)
@@ -267,8 +268,8 @@ def test_a_trainer_that_predicts_otherwise_than_its_model_on_single_rows_is_warn
 
     rows = make_reviews(12)
     plain = make_trainer(tiny.build_bert(), rows)
-    with pytest.warns(UserWarning, match="prediction_step is not called"):
-        split_trainer(Adjusting(plain.model, plain.args, eval_dataset=rows))
+    with pytest.raises(KnownDifference, match=r'prediction_step is not called.*accept="step"'):
+        solvent.evaluate(Adjusting(plain.model, plain.args, eval_dataset=rows), local=True)
 
     assert not describe_evaluation(*split_trainer(plain)[:2]).doubt
     on_the_left = tiny.build_tokenizer()

@@ -1,7 +1,8 @@
 """Choosing what an evaluation scores: which of the model's outputs, against which field of the data.
 
 The model's own loss decides, if it is a known loss of exactly one output and one field. Otherwise names and shapes must
-leave one pair, or the user names it. Among several, that of `guess_by_convention` is taken with a warning.
+leave one pair, or the user names it. Among several, that of `guess_by_convention` is taken with an ``ambiguity``.
+A call refuses that, but a reader may still confirm a score by it.
 """
 
 from __future__ import annotations
@@ -79,7 +80,9 @@ class Choice:
     doubt: str = ""
     """A warning: the model's own loss does not confirm the pair."""
     ambiguity: str = ""
-    """A warning: other pairs fit too, and only the convention has decided."""
+    """Says that other pairs fit too, and that only the convention has decided."""
+    is_by_width: bool = False
+    """Whether other outputs fit too, and only this one is as wide as the classes."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -135,7 +138,8 @@ def choose(model: nn.Module, rows: Rows, wishes: Wishes) -> Choice:
     usual_targets = (NEXT_TOKENS, LABELS) if guess.target == NEXT_TOKENS else (guess.target,)
     usual = [pair for pair in candidates if pair.target in usual_targets and probe.is_default(pair)]
     candidates = candidates if readings else probe.without_inputs(candidates)
-    pair, ambiguity = _pick(candidates, usual if wishes.output is None else [], own_loss, readings)
+    of_classes = [] if readings or wishes.scorer == REGRESSION else _select_by_width(candidates, rows.data)
+    pair, ambiguity = _pick(of_classes or candidates, usual if wishes.output is None else [], own_loss, readings)
     reading = readings.get(pair)
     if reading is not None and reading.obstacle:
         raise CannotEvaluate(reading.obstacle)
@@ -145,7 +149,9 @@ def choose(model: nn.Module, rows: Rows, wishes: Wishes) -> Choice:
         raise CannotEvaluate(obstacle)
 
     rows = probe.without_other_labels(ignoring_padding(rows, pair.target), pair.target)
-    choice = Choice(rows, pair.target, pair.output, reading and reading.scorer, ambiguity=ambiguity)
+    choice = Choice(
+        rows, pair.target, pair.output, reading and reading.scorer, ambiguity=ambiguity, is_by_width=bool(of_classes)
+    )
     is_shifted = reading.is_shifted if reading else guess.target == NEXT_TOKENS and pair.target == LABELS
     if is_shifted and pair.target != NEXT_TOKENS:
         choice = replace(choice, rows=with_next_tokens(rows, pair.target), target=NEXT_TOKENS)
@@ -425,6 +431,16 @@ def _list_fitting(pairs: list[_Pair], wishes: Wishes, has_loss: bool, data: Data
     return fitting or pairs[:1]
 
 
+def _select_by_width(pairs: list[_Pair], data: Dataset) -> list[_Pair]:
+    """Return the pairs whose outputs have a number for each class, if all have one target and some do not."""
+    if len({pair.target for pair in pairs}) > 1 or any(_list_scorers(pair) <= {REGRESSION} for pair in pairs):
+        return []
+    classes = max(int(data.fields[pairs[0].target].max()) + 1, data.named_classes, 2)
+    widths = [pair.outputs.shape[-1] if pair.outputs.ndim > 1 else 1 for pair in pairs]
+    selected = [pair for pair, width in zip(pairs, widths, strict=True) if max(width, 2) == classes]
+    return selected if len(selected) < len(pairs) else []
+
+
 def _follows_from(pair: _Pair, other: _Pair) -> bool:
     """Return whether a pair's output is the probabilities of another's."""
     if pair.target != other.target or not pair.is_probability or other.is_probability:
@@ -435,7 +451,7 @@ def _follows_from(pair: _Pair, other: _Pair) -> bool:
 def _pick(
     pairs: list[_Pair], usual: list[_Pair], own_loss: float | None, readings: Mapping[_Pair, Reading]
 ) -> tuple[_Pair, str]:
-    """Return the only pair, or else a ``usual`` one with a warning. Raises `CannotEvaluate` if there is neither."""
+    """Return the only pair, or else a ``usual`` one and why.  Raises `CannotEvaluate` if there is neither."""
     pairs = [pair for pair in pairs if not any(_follows_from(pair, other) for other in pairs)]
     first = pairs[0]
 
@@ -459,7 +475,7 @@ def _pick(
     guessed = next((pair for pair in pairs if pair in usual), None)
     if guessed is None:
         raise CannotEvaluate(ambiguity)
-    return guessed, f"the score is of {guessed}, and may be wrong: {ambiguity}"
+    return guessed, ambiguity
 
 
 def _refuse_probabilities(pair: _Pair, scorer: str | None, reading: Reading | None) -> None:

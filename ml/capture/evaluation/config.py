@@ -6,7 +6,7 @@ The fields get fixed names and a fixed order, so that the same rows have the sam
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -23,11 +23,11 @@ from solvent.ml.capture.evaluation.choice import Choice, Wishes, choose
 from solvent.ml.capture.evaluation.column_order import arrange_like, describe_renamed
 from solvent.ml.capture.evaluation.own_evaluation import (
     BoundModel,
-    list_doubts,
+    list_differences,
     refuse_unnamed_inputs,
     refuse_unscaled_bytes,
 )
-from solvent.ml.capture.evaluation.rows import Rows, read_rows
+from solvent.ml.capture.evaluation.rows import Rows, describe_other_rows, read_rows
 from solvent.ml.capture.evaluation.targets import choose_scorer, fit_targets
 from solvent.ml.capture.graph.builder import Shape
 from solvent.ml.capture.host.saved_objects import restoring_on_error
@@ -40,8 +40,8 @@ from solvent.ml.capture.validate.mode_switches import find_changed_in_eval
 from solvent.ml.capture.validate.model_checks import validate_built
 from solvent.ml.progress import stage
 from solvent.ml.training.datasets.data import ColumnNames
+from solvent.ml.training.differences import Difference, Kind
 from solvent.runtime.errors import SolventError
-from solvent.user_warnings import warn_user
 
 DEFAULT_BATCH_SIZE = 32
 MAX_BATCH_OUTPUTS = 2**25
@@ -78,14 +78,24 @@ class EvaluationConfig:
     """The scored output, as `predict` takes it."""
     note: str = ""
     """Says what is scored, if there was a choice, and which fields are dropped."""
-    doubt: str = ""
-    """A warning about the score."""
+    warnings: tuple[str, ...] = ()
+    """How the score's definition differs from what the user may expect."""
+    ambiguity: str = ""
+    """As in `Choice`."""
+    differences: tuple[Difference, ...] = ()
+    """Why the user's own evaluation has, or may have, other outputs."""
     field_names: Mapping[str, str] = field(default_factory=dict)
     """What each field of the user's data is called in the ``rows``; empty if they do not have it."""
     drafts: tuple[Text, ...] = ()
     """The ``rows`` as generated texts, if they are such. The score's folder keeps them."""
     is_guessed: bool = False
-    """Whether the user may mean another evaluation, as the ``doubt`` says. It then refutes no score."""
+    """Whether the user may mean another evaluation. It then refutes no score."""
+
+    @property
+    def doubt(self) -> str:
+        """All that a reader is told about the score."""
+        guess = self.ambiguity and f"the score may be wrong: {self.ambiguity}"
+        return ". Also, ".join(filter(None, [guess, *(text for _, text in self.differences), *self.warnings]))
 
     @property
     def target(self) -> str:
@@ -108,10 +118,15 @@ def split_trainer(trainer: Any, data: Any = None) -> tuple[nn.Module, Any, Any]:
     dataset = trainer.eval_dataset if data is None else data
     if dataset is None or isinstance(dataset, dict):
         raise CannotEvaluate("the trainer has no `eval_dataset`, or several: pass one dataset as `data`")
-    step = getattr(trainer.prediction_step, "__module__", None) or ""
-    if step.partition(".")[0] not in TRAINER_LIBRARIES:
-        warn_user(OWN_PREDICTION_STEP)
     return trainer.model, trainer.get_eval_dataloader(dataset), find_processor(trainer)
+
+
+def list_trainer_differences(trainer: Any) -> list[Difference]:
+    """Return why a trainer, if there is one, may predict otherwise than its model."""
+    if trainer is None:
+        return []
+    package = str(getattr(trainer.prediction_step, "__module__", None)).partition(".")[0]
+    return [] if package in TRAINER_LIBRARIES else [Difference(Kind.STEP, OWN_PREDICTION_STEP)]
 
 
 def describe_evaluation(  # noqa: PLR0913 - the settings of an evaluation
@@ -186,9 +201,10 @@ class _Binding:
     output_shape: Shape
     """The shape of one row's outputs."""
     named_classes: int
-    doubts: Sequence[str] = ()
-    note: str = ""
-    guesses: Sequence[str] = ()
+    differences: tuple[Difference, ...]
+    other_rows: str
+    note: str
+    is_renamed: bool
 
 
 def _bind(model: nn.Module, rows: Rows, wishes: Wishes) -> _Binding:
@@ -199,10 +215,10 @@ def _bind(model: nn.Module, rows: Rows, wishes: Wishes) -> _Binding:
         bound, output_shape = _bind_choice(model, choose(model, rows, wishes), wishes.preprocess)
         refuse_unscaled_bytes(bound)
         refuse_unnamed_inputs(bound)
-        doubts = list(list_doubts(bound, rows))
+        differences = (*([Difference(Kind.DATA, renamed)] if renamed else []), *list_differences(bound, rows))
         note = DROPPED.format(", ".join(bound.dropped)) if bound.dropped else ""
-    guesses = [guess for guess in (bound.choice.ambiguity, renamed) if guess]
-    return _Binding(bound, output_shape, rows.data.named_classes, doubts, note, guesses)
+    other_rows = describe_other_rows(rows)
+    return _Binding(bound, output_shape, rows.data.named_classes, differences, other_rows, note, bool(renamed))
 
 
 def _bind_choice(model: nn.Module, choice: Choice, preprocess: Preprocess | None) -> tuple[BoundModel, Shape]:
@@ -240,8 +256,10 @@ def _build_config(binding: _Binding, scorer: str | None, batch_size: int | None,
         processor=processor,
         output=choice.output,
         note=" ".join(filter(None, notes)),
-        doubt=". Also, ".join(filter(None, [*binding.guesses, choice.doubt, *binding.doubts])),
-        is_guessed=bool(binding.guesses),
+        warnings=tuple(filter(None, [choice.doubt, binding.other_rows])),
+        ambiguity=choice.ambiguity,
+        differences=binding.differences,
+        is_guessed=bool(choice.ambiguity) or choice.is_by_width or binding.is_renamed,
         field_names={name: renamed.get(id(array), "") for name, array in choice.rows.data.fields.items()},
     )
 

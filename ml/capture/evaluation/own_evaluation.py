@@ -18,12 +18,13 @@ from torch import Tensor, nn
 
 from solvent.ml.capture.evaluation.binding import LABELS, MASK, CannotEvaluate, bind, predict
 from solvent.ml.capture.evaluation.choice import Choice
-from solvent.ml.capture.evaluation.rows import Rows, describe_other_rows, load_batch
+from solvent.ml.capture.evaluation.rows import Rows, load_batch
 from solvent.ml.capture.user_step.eager import as_tensors
 from solvent.ml.capture.user_step.objective import Argument, Objective
 from solvent.ml.capture.validate.coercion import types_of
 from solvent.ml.capture.validate.diagnosis import MistakeDetector
 from solvent.ml.samples.sample_fields import Array, build_fields
+from solvent.ml.training.differences import Difference, Kind
 
 COMPARED_ROWS = 8
 TOLERANCE = 1e-3
@@ -102,14 +103,12 @@ def refuse_unscaled_bytes(bound: BoundModel) -> None:
             bound.predict(fields)
 
 
-def list_doubts(bound: BoundModel, as_read: Rows) -> Iterator[str]:
-    """Yield a warning for each way in which the user's own evaluation has other rows or outputs."""
-    if other_rows := describe_other_rows(as_read):
-        yield other_rows
+def list_differences(bound: BoundModel, as_read: Rows) -> Iterator[Difference]:
+    """Yield each way in which the user's own evaluation has other outputs."""
     if not _has_same_batch(bound, as_read):
-        yield OTHER_BATCHES
+        yield Difference(Kind.DATA, OTHER_BATCHES)
     if _reads_padded_outputs(bound):
-        yield FAST_PATH
+        yield Difference(Kind.PADDING, FAST_PATH)
 
 
 def _has_same_batch(bound: BoundModel, as_read: Rows) -> bool:

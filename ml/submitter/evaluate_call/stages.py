@@ -8,7 +8,7 @@ from __future__ import annotations
 import copy
 import os
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
@@ -25,10 +25,11 @@ from solvent.development import describe_interruption
 from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
 from solvent.interception import get_stand_in
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
-from solvent.ml.capture.evaluation.config import EvaluationConfig
+from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, list_trainer_differences
 from solvent.ml.capture.host.child_process import may_compare
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.mode_switches import has_own_modes
+from solvent.ml.submitter.acceptance import require_accepted
 from solvent.ml.submitter.accounting.task_names import TASK_ID
 from solvent.ml.submitter.engine.cache_limit import holding_weights
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
@@ -65,6 +66,7 @@ from solvent.ml.submitter.train_call.model_origin import Origin
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.column_names import read_column_names
 from solvent.ml.training.datasets.data import ColumnNames
+from solvent.ml.training.differences import Difference, Kind
 from solvent.ml.training.saved_models.folder_update import EarlierResult
 from solvent.ml.training.tensors import Tensors, layout_of
 from solvent.runtime.pallets import tasks
@@ -75,6 +77,7 @@ from solvent.user_warnings import warn_user
 
 LOCAL_SEED = 0
 """An evaluation draws no random number, and has a fixed order. So its seed only enters its id."""
+NOTHING_EVALUATED = "The score may not be that of your own evaluation, so nothing was evaluated or paid."
 DIGEST = "The same program, rows and weights give this digest on any supported machine: {}"
 
 
@@ -100,18 +103,25 @@ def describe_requested(
     """Describe the evaluation of the weights that a request names, on the columns that they were trained on."""
     evaluated = with_requested_weights(payment.client, model, request)
     columns = None if has_trainer else find_training_columns(payment.client, model, request)
-    config = describe(evaluated, training=columns)
-    if config.doubt:
-        warn_user(config.doubt)
-    return config
+    return describe(evaluated, training=columns)
 
 
 def describe_local(model: Any, describe: Callable[..., EvaluationConfig], has_trainer: bool) -> EvaluationConfig:
     """Describe the evaluation of a model as it is, on the columns that it was trained on."""
-    config = describe(model, training=None if has_trainer else find_training_columns(None, model, DEFAULT_REQUEST))
-    if config.doubt:
-        warn_user(config.doubt)
-    return config
+    return describe(model, training=None if has_trainer else find_training_columns(None, model, DEFAULT_REQUEST))
+
+
+def require_intended(
+    config: EvaluationConfig, trainer: Any, accepted: Collection[Kind], warn: Callable[[str], None] = warn_user
+) -> None:
+    """Refuse an evaluation that may not be the user's own. Raises `CannotEvaluate` or `KnownDifference`."""
+    if config.ambiguity:
+        raise CannotEvaluate(config.ambiguity)
+    differences = (*config.differences, *list_trainer_differences(trainer))
+    sentences = [Difference(kind, f"{text[0].upper()}{text[1:]}.") for kind, text in differences]
+    require_accepted(sentences, accepted, NOTHING_EVALUATED)
+    for warning in config.warnings:
+        warn(warning)
 
 
 def with_requested_weights(client: Client, model: Any, request: Request) -> Any:

@@ -13,6 +13,7 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from solvent.ml.capture.evaluation.config import CannotEvaluate, describe_evaluation
+from solvent.ml.submitter.evaluate_call.stages import require_intended
 
 
 class Heads(nn.Module):
@@ -47,7 +48,7 @@ def test_the_own_loss_names_the_output_and_the_target(head: int, field: int) -> 
 def test_a_sum_of_two_losses_is_doubted_until_the_pair_is_named() -> None:
     model = with_loss(lambda a, b, y, z: functional.cross_entropy(a, y) + functional.cross_entropy(b, z))
     rows = make_rows()
-    assert "output 1 against labels" in describe_evaluation(model, rows).doubt
+    assert "output 1 against labels" in describe_evaluation(model, rows).ambiguity
     with pytest.raises(CannotEvaluate, match=r"ambiguous.*output 1 against other_labels.*`output=` and `target=`"):
         describe_evaluation(model, rows, target="other_labels")
     config = describe_evaluation(model, rows, output=1, target="other_labels")
@@ -140,15 +141,25 @@ def test_a_name_like_a_label_does_not_displace_the_last_field() -> None:
     config = describe_evaluation(nn.Linear(4, 1), {"input": x, "label_weight": other, "price": price})
     assert config.rows.data.fields["labels"].ravel().tolist() == price.tolist()
     config = describe_evaluation(nn.Linear(4, 1), {"input": x, "label_noise": other, "price": price})
-    assert "against price, and may be wrong: it is ambiguous" in config.doubt
+    assert "against price" in config.ambiguity
 
 
-def test_the_first_of_two_outputs_is_scored_with_a_warning() -> None:
+def test_two_outputs_of_one_width_need_a_name() -> None:
     describe = partial(describe_evaluation, Heads(lambda *parts: parts[:2]), (torch.randn(9, 4), torch.arange(9) % 3))
     config = describe()
     assert config.output is None
-    assert config.doubt.startswith("the score is of the output 0 ")
+    with pytest.raises(CannotEvaluate, match=r"ambiguous.*`output=`"):
+        require_intended(config, None, ())
     assert not describe(output=0).doubt
+
+
+@pytest.mark.parametrize("position", [0, 1])
+def test_the_only_output_that_is_as_wide_as_the_classes_is_scored(position: int) -> None:
+    model = Heads(lambda a, b, *_: (a, b.repeat(1, 2))[:: 1 - 2 * position])
+    config = describe_evaluation(model, (torch.randn(9, 4), torch.arange(9) % 3))
+    assert (config.output or "0", config.doubt) == (str(position), "")
+    with pytest.raises(CannotEvaluate, match="ambiguous"):  # no output has two classes
+        require_intended(describe_evaluation(model, (torch.randn(9, 4), torch.arange(9) % 2)), None, ())
 
 
 def test_the_own_loss_decides_between_a_label_and_the_last_field() -> None:

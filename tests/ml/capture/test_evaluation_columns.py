@@ -12,7 +12,10 @@ from torch import nn
 
 from solvent.ml.capture.evaluation.config import describe_evaluation
 from solvent.ml.capture.evaluation.task_files import EvaluationFile, read_evaluation_file
+from solvent.ml.submitter.errors import KnownDifference
+from solvent.ml.submitter.evaluate_call.stages import require_intended
 from solvent.ml.training.datasets.data import DataMalformed
+from solvent.ml.training.differences import Kind
 
 TASK = """
 import torch
@@ -97,8 +100,11 @@ DATA = Absent()
     assert len(read_evaluation_file(tmp_path / "task.py").describe(data=tmp_path / "test.csv").rows) == 3
 
 
-def test_a_renamed_feature_counts_by_its_position_with_a_warning(task: EvaluationFile, tmp_path: Path) -> None:
+def test_a_renamed_feature_counts_by_its_position_if_that_is_accepted(task: EvaluationFile, tmp_path: Path) -> None:
     FRAME.rename(columns={"weight": "mass"}).to_csv(tmp_path / "test.csv", index=False)
     config = task.describe(data=tmp_path / "test.csv")
     assert config.rows.data.fields["input"][0].tolist() == [70.5, 1.5]
     assert "mass, height are taken by position for the training's weight, height" in config.doubt
+    with pytest.raises(KnownDifference, match='accept="data"'):
+        require_intended(config, None, ())
+    require_intended(config, None, [Kind.DATA])

@@ -40,7 +40,7 @@ class Net(torch.nn.Linear):
     def forward(self, x, labels=None):
         logits = super().forward(x)
         if labels is None or not HAS_LOSS:
-            return x.tanh(), logits
+            return x.tanh()[:, :3], logits
         return torch.nn.functional.cross_entropy(logits, labels), x.tanh(), logits
 
 def build():
@@ -153,15 +153,15 @@ def test_a_table_is_arranged_like_the_one_that_trained_the_model(notebook: Noteb
     assert solvent.evaluate(model, frame[sorted(frame)], **terms_of(notebook)).task == first.task
 
 
-def test_a_guessed_target_is_the_same_evaluation_as_the_named_one(notebook: Notebook) -> None:
+def test_one_of_two_targets_must_be_named(notebook: Notebook) -> None:
     def evaluate(**options: str) -> solvent.Evaluation:
         return solvent.evaluate(model, data, **options, **terms_of(notebook))
 
     model = nn.Linear(4, 3)
     data = {"input": torch.randn(12, 4), "label_a": torch.arange(12) % 3, "label_b": torch.arange(12) // 4}
     named = evaluate(target="label_b")
-    with pytest.warns(UserWarning, match="ambiguous"):
-        assert evaluate().task == named.task
+    with pytest.raises(CannotEvaluate, match="ambiguous"):
+        evaluate()
     with pytest.raises(CannotEvaluate, match="but the fields are"):
         evaluate(target="label_c")
     assert evaluate(target="label_a").task != named.task
