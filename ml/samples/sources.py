@@ -92,7 +92,13 @@ def _as_columns(source: Any) -> Any:
 
 
 def call_source(source: Any) -> Any:
-    """Call ``source`` if it is a function, else return it."""
+    """Call ``source`` if it is a function, else return it. Raises `DataMalformed` for a graph."""
+    if hasattr(source, "edge_index") or hasattr(type(source), "edge_index_dict"):  # PyTorch Geometric's are callable
+        raise DataMalformed(
+            f"the data is one graph, a {type(source).__name__}, but Solvent takes rows of tensors. Pass the graph as "
+            'one row, such as {"x": data.x[None], "edge_index": data.edge_index[None], "labels": data.y[None]}, and '
+            "let forward() and the loss take [0] of each"
+        )
     return _as_pair(source() if callable(source) and not isinstance(source, TorchDataset) else source)
 
 

@@ -33,6 +33,10 @@ INSIDE = (
 )
 """Parts of paths whose lines do not help to locate an error."""
 BACKWARD = "the backward pass"
+WRITES_OUTSIDE = (
+    "it writes to a tensor outside the model, and a task returns only the model's tensors: make that tensor a buffer "
+    "of the model, with register_buffer"
+)
 OF_TRACING = re.compile(
     r"Fake ?Tensor|FakeTensorMode|Functional ?Tensor|Proxy|Sym(Int|Float|Bool|Node)|UnreadItem|[Uu]nbacked|symbolic"
     r"|[Mm]eta tensor|tensor subclass|_tensor_constant|\barg\d+_\d+\b|\bz?uf?\d+\b"
@@ -108,6 +112,8 @@ def explain_error(error: BaseException) -> str:
     reason = str(error).partition("\n")[0]
     if OF_TRACING.search(reason):
         return f"it cannot be traced: {NEEDS_VALUES}"
+    if "mutating a non-functional tensor" in reason:
+        return WRITES_OUTSIDE
     summary = f"{type(error).__name__}: {reason}".removesuffix(": ")
     *_, (frame, _) = walk_tb(error.__traceback__)
     if is_users(get_module(frame)):

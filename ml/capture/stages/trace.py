@@ -28,6 +28,7 @@ from solvent.ml.capture.trace.standard_step import NO_EVALUATION, CapturedTask, 
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.eager_step import Loop, as_loop
 from solvent.ml.capture.validate.checkpointing import Blocks
+from solvent.ml.capture.validate.outside_averages import AVERAGES_OUTSIDE, find_outside_average
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.updates import RECORDED, WEIGHT
@@ -110,6 +111,11 @@ def _trace_standard_step(compilation: Compilation, training: Training) -> None:
 
     if steps is not None and WEIGHT in steps.spread({}):
         raise TaskFileError(WRITES_WEIGHTS)
+    if compilation.has_weights:
+        with restoring_state(training):
+            average = find_outside_average(optimizer, training.tensors.values())
+        if average is not None:
+            raise UnsupportedOperator("a hook", "the optimizer's step", AVERAGES_OUTSIDE.format(name=average))
     loop = as_loop(training, compilation.train.fields, config.steps)
     try:
         custom = _capture_loop(compilation, loop)

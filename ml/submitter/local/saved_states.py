@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import shutil
+from collections import Counter
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
 
 FILE_NAME = re.compile(r"([0-9]+)-([0-9a-f]{64})\.safetensors")
 """The number of steps that are done, and the root of the file's tensors."""
+INPUTS_FOLDER = "inputs"
+"""In a run's folder, its programs and rows, if it keeps them. They are deleted with its last state."""
 
 
 def states_folder() -> Path:
@@ -33,11 +36,13 @@ def states_folder() -> Path:
 def prune_states(limit: int, kept: Collection[Path] = ()) -> int:
     """Delete saved states, the oldest first, down to ``limit`` bytes. Return the bytes freed."""
     files = []
+    input_bytes = Counter[Path]()
     for folder in states_folder().glob("*"):
         with suppress(OSError):  # another process is pruning it
             delete_abandoned(folder / "*")
             files += [(path.stat().st_mtime_ns, path.stat().st_size, path) for path in _list_files(folder).values()]
-    excess = sum(size for _, size, _ in files) - limit
+            input_bytes[folder] = sum(path.stat().st_size for path in (folder / INPUTS_FOLDER).rglob("*"))
+    excess = sum(size for _, size, _ in files) + input_bytes.total() - limit
     freed = 0
     for _, size, path in sorted(files):
         if freed < excess and path not in kept:
@@ -46,6 +51,7 @@ def prune_states(limit: int, kept: Collection[Path] = ()) -> int:
                 freed += size
             if not _list_files(path.parent):
                 shutil.rmtree(path.parent, ignore_errors=True)
+                freed += input_bytes[path.parent]
     return freed
 
 

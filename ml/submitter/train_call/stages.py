@@ -125,6 +125,7 @@ def _open_paid(adapter: Adapter) -> tuple[Run, UserObjects]:
 def _open_locally(adapter: Adapter, call: LocalCall) -> tuple[LocalRun, UserObjects]:
     """Describe and compile. Nothing is priced, and the digest of the inputs and the seed identifies the run."""
     objects = adapter.describe()
+    call.refuse_foreign_folder(objects)
     compiled = compile_training(call, objects)
     require_accepted(compiled.bundle.refusals, call.accepted)
     adapter.adopt(objects, compiled.bundle)

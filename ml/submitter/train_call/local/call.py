@@ -6,7 +6,7 @@ import hashlib
 import json
 import secrets
 from bisect import bisect_right
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
@@ -31,7 +31,7 @@ from solvent.ml.submitter.inputs.start_state import FRESH, Start, fit_to_state, 
 from solvent.ml.submitter.local.run import DIGEST, LocalRun, show_digest
 from solvent.ml.submitter.local.saved_states import states_folder
 from solvent.ml.submitter.pricing.task_terms import cheapest_interval, usable_interval
-from solvent.ml.submitter.tasks.local_results import write_local_folder
+from solvent.ml.submitter.tasks.local_results import LocalResult, write_local_folder
 from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.train_call.call import Call
 from solvent.ml.submitter.train_call.compilation import CompiledTraining, compile_training
@@ -43,6 +43,7 @@ from solvent.ml.submitter.train_call.local.results import (
     move_to_disk,
     remember_held,
 )
+from solvent.ml.submitter.train_call.local.stored_runs import reopen_run, store_run
 from solvent.ml.submitter.train_call.model_origin import (
     Origin,
     RecordingSeed,
@@ -61,7 +62,10 @@ from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
 from solvent.ml.training.saved_models.suggestion import describe_verification
 from solvent.ml.training.tensors import layout_of
 from solvent.runtime import codec
+from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.terminal import print_line
 
 UNSEEDED = (
@@ -104,6 +108,8 @@ class LocalCall(Call):
     _stops: dict[str, Stop] = field(init=False, default_factory=dict)
     """By the digest of the model's weights there."""
     _user_seed: int | None = field(init=False)
+    _has_saved: bool = field(init=False, default=False)
+    """Whether the trainer has saved a checkpoint of the run."""
 
     def __post_init__(self) -> None:
         held_tasks = (self.held.lineage[-1].task.id,) if self.held else ()
@@ -148,6 +154,25 @@ class LocalCall(Call):
         self.earlier_updates = len(self.run.bundle.update_ends) - updates_left
         return self.run
 
+    def continue_lineage(self) -> bool:
+        """Start from the result of the run that wrote the loaded checkpoint. Return whether this machine has that."""
+        weights = digest_weight_roots(self.model)
+        held = self.held if self.held and self.held.digests.weights == weights else self._recall(weights)
+        if held is None:
+            return False
+        self.held = held
+        self.__post_init__()
+        return True
+
+    def _recall(self, weights: str) -> HeldResult | None:
+        """Return the result of any run whose trainer has saved the weights with a digest, and make that the run."""
+        for path in sorted(states_folder().glob(f"*/{_name_stop(weights)}")):
+            with suppress(SolventError, OSError):  # the cache has been pruned
+                if stop := read_record(path, Stop):
+                    self.run, ancestors, is_private = reopen_run(path.parent, self.device, self.workspace)
+                    return self._finish_run(weights, stop, ancestors, is_private)
+        return None
+
     # -- The earlier call's result ------------------------------------------------------------------------------------
 
     def find_task_with_weights(self) -> bytes | None:
@@ -177,6 +202,27 @@ class LocalCall(Call):
         return fit_to_state(bundle, start, layout_of(self.held.state), "the result of the call before")
 
     # -- Running ------------------------------------------------------------------------------------------------------
+
+    def refuse_foreign_folder(self, objects: UserObjects) -> None:
+        """Before the slow comparison: raise as `open_run`, if no task in ``certify`` can be this training."""
+        is_first_call = not (
+            self.held or self.has_checkpoint or self.origin.is_trained or objects.trainer.optimizer.state
+        )
+        if not is_first_call or not objects.config.compare or not (lineage := self._read_folder_lineage()):
+            return
+        try:
+            bundle = objects.compile_quietly(self.workspace.make_folder())
+        except SolventError:  # the real compilation reports it
+            return
+        is_final = objects.config.fix_numbers is None  # or the comparison may lead to another program
+        inputs = {(check_bytes(form.record.train).root, bundle.record.data_root) for form in bundle.forms}
+        scalars_root = tensor_root(bundle.scalars)
+        possible = [
+            task_id
+            for task_id, spec in lineage.items()
+            if spec.scalars_root == scalars_root and (not is_final or (spec.program, spec.data.root) in inputs)
+        ]
+        self.certified.validate_owner(possible, self.origin, self.advances)
 
     def open_run(self, objects: UserObjects, compiled: CompiledTraining) -> LocalRun:
         """Return a run that has trained nothing yet. Raises `InvalidRequest` if ``certify`` holds another training."""
@@ -225,15 +271,18 @@ class LocalCall(Call):
     def _list_own_tasks(self) -> list[bytes]:
         """Return the tasks in the folder ``certify`` that are this run, wherever they have stopped."""
         assert self.run is not None
-        earlier = EarlierResult.read(self.certified.path) if self.certified.path else None
-        if earlier is None or earlier.evidence is None:
-            return []
         own = self.run.spec
         length = {"steps": own.steps, "checkpoint_interval": own.checkpoint_interval}
-        with suppress(SolventError):
-            lineage = verify_evidence(earlier.evidence).lineage
-            return [task_id for task_id, task in lineage.items() if codec.replace(task.spec, **length) == own]
-        return []
+        lineage = self._read_folder_lineage()
+        return [task_id for task_id, spec in lineage.items() if codec.replace(spec, **length) == own]
+
+    def _read_folder_lineage(self) -> dict[bytes, TaskSpec]:
+        """Return the tasks in the folder ``certify``; none if its evidence is damaged."""
+        earlier = EarlierResult.read(self.certified.path) if self.certified.path else None
+        if earlier is not None and earlier.evidence is not None:
+            with suppress(SolventError):
+                return {task_id: task.spec for task_id, task in verify_evidence(earlier.evidence).lineage.items()}
+        return {}
 
     def count_steps(self, updates: int) -> int:
         """Return the steps of the run up to the end of an update of this call."""
@@ -251,10 +300,17 @@ class LocalCall(Call):
         """Let a later call resume this run from a checkpoint that the trainer saves after an update of this call."""
         assert self.run is not None
         self.run.keep(self.count_steps(updates), checkpoint)
+        self._has_saved = True
         for weights, stop in self._stops.items():
             if stop.updates == self.earlier_updates + updates and (path := self._locate_stop(weights)):
                 with suppress(OSError):  # `keep` has warned
                     write_atomically(path, json.dumps(asdict(stop)).encode())
+                    store_run(self.run, self._ancestors, is_private=bool(self.request.readers))
+
+    @property
+    def _ancestors(self) -> tuple[LocalResult, ...]:
+        """The tasks that the run continues."""
+        return self.held.lineage if self.held and self.run and self.run.spec.base else ()
 
     def _find_stop(self, weights: str) -> Stop | None:
         """Return where the run had the weights with a digest, if this call or an interrupted one has loaded them."""
@@ -266,7 +322,7 @@ class LocalCall(Call):
     def _locate_stop(self, weights: str) -> Path | None:
         if self.run is None or self.run.saved is None:
             return None
-        return self.run.saved.folder / (hashlib.blake2b(weights.encode(), digest_size=16).hexdigest() + STOP_SUFFIX)
+        return self.run.saved.folder / _name_stop(weights)
 
     # -- The end ------------------------------------------------------------------------------------------------------
 
@@ -301,20 +357,25 @@ class LocalCall(Call):
             weights = digest_weight_roots(self.model)
         stop = self._find_stop(weights)
         if self.run is None or stop is None:
+            held = self._recall(weights)  # the checkpoint of an earlier run is the last or the best
+        else:
+            held = self._finish_run(weights, stop, self._ancestors, is_private=bool(self.request.readers))
+            if self._user_seed is None and self.run.saved and not self._has_saved:
+                self.run.saved.delete_all()
+        if held is None:
             return None
-        with self.run.showing_progress():
-            step = self.run.bundle.update_ends[stop.updates - 1]
-            result, state = self.run.finish(step, is_private=bool(self.request.readers))
-        ancestors = self.held.lineage if self.held and self.run.spec.base else ()
-        digests = StateDigests(weights, stop.optimizer)
-        held = HeldResult((*ancestors, result), move_to_disk(state, self.folder), digests, self.workspace)
         remember_held(self.model, held)
-        if self._user_seed is None and self.run.saved:
-            self.run.saved.delete_all()
         if self.held is not None:
             with suppress(OSError):
                 (self.held.lineage[-1].bundle.folder / STATE_FILE).unlink()
         return held
+
+    def _finish_run(self, weights: str, stop: Stop, ancestors: Sequence[LocalResult], is_private: bool) -> HeldResult:
+        assert self.run is not None
+        with self.run.showing_progress():
+            result, state = self.run.finish(self.run.bundle.update_ends[stop.updates - 1], is_private)
+        digests = StateDigests(weights, stop.optimizer)
+        return HeldResult((*ancestors, result), move_to_disk(state, result.bundle.folder), digests, self.workspace)
 
     def _write_folder(self, held: HeldResult, path: Path) -> None:
         assert self.run is not None
@@ -335,6 +396,11 @@ class LocalCall(Call):
         written = f"Wrote the model and its certificate. {describe_verification(path)}"
         for line in filter(None, (explain_unfixed_files(path), written, changes)):
             print_line(line)
+
+
+def _name_stop(weights: str) -> str:
+    """Return the name of the file that tells where a run had the weights with a digest."""
+    return hashlib.blake2b(weights.encode(), digest_size=16).hexdigest() + STOP_SUFFIX
 
 
 @contextmanager

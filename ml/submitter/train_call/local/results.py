@@ -20,6 +20,8 @@ from solvent.ml.training.tensor_files import map_file, write_tensors
 from solvent.ml.training.tensors import Tensors
 
 STATE_FILE = "final.safetensors"
+LATER_CALL_PREFIX = "call-"
+"""How the names of the folders begin that a workspace has within its first."""
 
 
 class Workspace:
@@ -34,7 +36,7 @@ class Workspace:
     def make_folder(self) -> Path:
         """Return an empty folder. The cache keeps the weights of the first one, which the later ones inherit."""
         if self._is_used:
-            return Path(mkdtemp(dir=self._folder))
+            return Path(mkdtemp(prefix=LATER_CALL_PREFIX, dir=self._folder))
         self._is_used = True
         return self._folder
 

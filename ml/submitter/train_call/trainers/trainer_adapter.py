@@ -60,9 +60,10 @@ UNKNOWN_LOSS = (
     "a callback monitors {name}, but the network does not have the loss of every step, which is kept for "
     f"{RETENTION:,} blocks: monitor a metric of the validation"
 )
+CONTINUED_RUN = "The checkpoint is from an earlier run on this machine. This call adds a task to that run's lineage."
 NEW_RUN = (
-    "No saved run of this script has the checkpoint's state, so a new run starts from it. Its digest will not be that "
-    "of an uninterrupted run."
+    "No run that is saved on this machine has the checkpoint's state, so a new run starts from it. A replay will begin "
+    "there, and the digest will not be that of an uninterrupted run."
 )
 STOPPED = "The call has stopped at a hook. If you repeat it, no task is paid twice."
 PAID = """\
@@ -141,7 +142,7 @@ class TrainerAdapter(Adapter):
             objects = self.describe()  # the run has its own batches and program, so this only prepares the replay
             if self._loop.stops[-1] == updates_left:
                 return Resumed(call.resume(updates_left), objects)
-        print_line(NEW_RUN)
+        print_line(CONTINUED_RUN if call.continue_lineage() else NEW_RUN)
         return None
 
     def _adopt_seed(self) -> None:
