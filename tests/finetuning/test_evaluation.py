@@ -269,7 +269,7 @@ def test_a_trainer_that_predicts_otherwise_than_its_model_on_single_rows_is_refu
     rows = make_reviews(12)
     plain = make_trainer(tiny.build_bert(), rows)
     with pytest.raises(KnownDifference, match=r'prediction_step is not called.*accept="step"'):
-        solvent.evaluate(Adjusting(plain.model, plain.args, eval_dataset=rows), local=True)
+        solvent.evaluate(Adjusting(plain.model, plain.args, plain.data_collator, eval_dataset=rows), local=True)
 
     assert not describe_evaluation(*split_trainer(plain)[:2]).doubt
     on_the_left = tiny.build_tokenizer()

@@ -55,7 +55,8 @@ def reopen_run(states: Path, device: str, workspace: Workspace) -> tuple[LocalRu
     :raises SolventError: or `OSError`, if its inputs are gone or damaged.
     """
     folder = states / INPUTS_FOLDER
-    *earlier, last = decode((folder / RUNS_FILE).read_bytes(), _StoredRuns).runs
+    lineage: _StoredRuns = decode((folder / RUNS_FILE).read_bytes(), _StoredRuns)
+    *earlier, last = lineage.runs
     ancestors: list[LocalResult] = []
     base = None
 
