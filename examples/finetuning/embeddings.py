@@ -18,9 +18,12 @@ set_seed(0)
 name, path = sys.argv[1:]
 model = SentenceTransformer(name)
 pairs = load_dataset("json", data_files=path, split="train").train_test_split(0.2, seed=0)
+arguments = SentenceTransformerTrainingArguments(
+    "embedder", learning_rate=2e-4, batch_sampler="no_duplicates", dataloader_drop_last=True
+)
 trainer = SentenceTransformerTrainer(
     model,
-    SentenceTransformerTrainingArguments("embedder", learning_rate=2e-4, batch_sampler="no_duplicates"),
+    arguments,
     train_dataset=pairs["train"],
     eval_dataset=pairs["test"],
     loss=MultipleNegativesRankingLoss(model),
