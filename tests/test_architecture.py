@@ -154,6 +154,7 @@ ROOMS: dict[str, tuple[str, ...]] = {
     ),
     "ml/submitter": (
         "errors.py",
+        "acceptance.py",
         "migrations.py",
         "plan.py",
         "retry.py",

@@ -192,7 +192,7 @@ def test_a_folder_without_the_weights_of_a_routers_transformer_is_not_verified(n
     routes = {"anchor": "query", "positive": "document"}
     arguments = SentenceTransformerTrainingArguments(**ARGUMENTS, router_mapping=routes)
     trainer = SentenceTransformerTrainer(model, arguments, rows, loss=MultipleNegativesRankingLoss(model))
-    train(notebook, trainer, certify="model")
+    train(notebook, trainer, certify="model", accept="folder")
     with pytest.raises(Unconfirmed, match="query_0_Transformer/model"):
         verify_accepting("model", notebook.site.genesis)
 

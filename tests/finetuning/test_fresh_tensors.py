@@ -105,7 +105,8 @@ def test_a_folder_has_what_the_hubs_base_lacks(
         base.model.embed_tokens.weight.data[5] += 0.01  # the user's own earlier training
         rows = [{"input_ids": row, "label": number % 2} for number, row in enumerate(TOKENS)]
         arguments = TrainingArguments("out", max_steps=2, use_cpu=True, save_strategy="no")
-        solvent.train(Trainer(adapt(base), arguments, train_dataset=rows), certify="model", **notebook.terms)
+        trainer = Trainer(adapt(base), arguments, train_dataset=rows)
+        solvent.train(trainer, certify="model", accept="folder", **notebook.terms)
         [(task_id, spec)] = notebook.tasks.items()
         fresh = {"inv_freq", "lora_A", *HEADS}
         assert list_published() == fresh

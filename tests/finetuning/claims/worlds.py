@@ -250,7 +250,15 @@ class World:
             arguments, sizes = (names["build"](),), {}
         request = Request(checkpoint_interval=INTERVAL)
         with _skipping_trial_load(self.actual):
-            solvent.train(*arguments, **sizes, local=True, request=request, certify=self.folder, include_data=True)
+            solvent.train(
+                *arguments,
+                **sizes,
+                local=True,
+                request=request,
+                certify=self.folder,
+                include_data=True,
+                accept="folder",
+            )
         self.trainings = [task.id for task in _read_local_tasks(self.folder / CERTIFICATE_FILE)]
 
     def _run(self, script: Script, start: Start) -> Any:
