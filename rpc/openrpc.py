@@ -219,10 +219,11 @@ Linux closes the connection about a minute after the last acknowledgement.
 
 ### Unsafe methods
 
-Methods that are marked "Unsafe" are for the node's operator. By default, the node serves them only if both hold:
+Methods that are marked "Unsafe" are for the node's [operator](nodes.md#the-operator).
+By default, the node serves them only if both hold:
 
 - It listens only on a loopback address, so not with `--rpc-external`.
-- The request did not come through a [reverse proxy](nodes.md#forwarded-requests).
+- The caller is a `solvent` command or the Python client, on the node's machine and without a proxy in between.
 
 `--rpc-methods safe` turns them off for everybody, and `--rpc-methods unsafe` turns them on for everybody.
 

@@ -118,8 +118,8 @@ class MethodTable:
             close = difflib.get_close_matches(name[:80], self.methods, 1)
             raise MethodNotFound(name, close[0] if close else None)
         if method.unsafe and not allows_unsafe:
-            where = "on this node, or for requests through a reverse proxy"
-            raise RpcError(METHOD_NOT_FOUND, f"{name} is unsafe and disabled {where}; see --rpc-methods")
+            advice = "run `solvent rpc call` on the node's machine, without a proxy, or see --rpc-methods"
+            raise RpcError(METHOD_NOT_FOUND, f"{name} is unsafe and disabled for this caller; {advice}")
         arguments = _bind(method, params)
         if method.sees_caller:
             return method.handler(node, *arguments, caller=caller)

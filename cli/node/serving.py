@@ -101,7 +101,7 @@ class Serving:
         return FaucetConfig(SeedSigner(secret_key), self.faucet_amount, self.faucet_per_address)
 
     def _settings(self) -> RpcSettings:
-        """Return the RPC server's settings. ``auto`` serves unsafe methods only to direct, local requests."""
+        """Return the RPC server's settings. ``auto`` serves unsafe methods only to the operator, on loopback."""
         allows_unsafe = self.methods == "unsafe" or (
             self.methods == "auto" and ip_address(self.rpc_interface).is_loopback
         )
@@ -214,8 +214,8 @@ _OPTIONS = combine(
         type=click.Choice(["auto", "safe", "unsafe"]),
         default="auto",
         show_default=True,
-        help="Choose whether to serve unsafe RPC methods; auto serves them unless RPC is open to others or the "
-        "request has a reverse proxy's forwarding headers.",
+        help="Choose whether to serve unsafe RPC methods; auto serves them to Solvent's commands and Python client "
+        "on this machine, unless RPC is open to others.",
     ),
     click.option(
         "--rpc-trusted-proxies",
@@ -223,7 +223,7 @@ _OPTIONS = combine(
         callback=_parse_networks,
         metavar="NETWORKS",
         help="Take the client's address for rate limits from X-Forwarded-For if one of these reverse proxies sent it "
-        "(comma-separated addresses or networks). Default: none.",
+        "(comma-separated addresses or networks). Each must set that header itself. Default: none.",
     ),
     click.option(
         "--rpc-cors",

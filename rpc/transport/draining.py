@@ -1,7 +1,10 @@
 """Draining of request data that an ASGI application leaves unread.
 
 hypercorn's reader waits for space in a short queue, and would block forever behind an application that has responded
-and stopped reading. This module also releases a connection's buffer quota once the application is done with the data.
+and stopped reading. Closing a connection with unread data also resets it, which can destroy the response (RFC 9112,
+section 9.6). So an early response waits for the rest of its request, for a bounded time.
+
+This module also releases a connection's buffer quota once the application is done with the data.
 """
 
 from __future__ import annotations
@@ -16,6 +19,8 @@ STREAM = "stream"
 """Where a scope's state has the connection's `solvent.rpc.transport.connections.GuardedStream`."""
 PUT_BATCH = "/blobs/put"
 GET_BATCH = "/blobs/get"
+READ_ON_SECONDS = 5.0
+"""How long an early response waits for the rest of its request."""
 
 
 def is_call(scope: Scope) -> bool:
@@ -52,14 +57,28 @@ def drained(app: ASGIApp) -> ASGIApp:
             is_whole = message["type"] == "http.request" and not message.get("more_body", False)
             return message
 
+        def is_arriving() -> bool:
+            return scope["type"] == "http" and not is_whole and not gone.is_set() and _has_body(scope)
+
+        async def discard_body(seconds: float) -> None:
+            with trio.move_on_after(seconds):
+                while is_arriving():
+                    stream.settle()
+                    await receive_noting()
+
         async def send_draining(message: Message) -> None:
             """Send a message. The end of a response, or a close, waits for the queue."""
             nonlocal is_upgraded
             is_upgraded |= message["type"] == "websocket.accept"
-            if message["type"] == "http.response.start" and not is_whole and _has_body(scope):
-                # hypercorn closes the connection if the rest is late. Without this header, a client would reuse it.
-                MutableHeaders(scope=message)["Connection"] = "close"
+            if message["type"] == "http.response.start" and is_arriving():
+                await discard_body(READ_ON_SECONDS)
+                if not is_whole:  # hypercorn will close the connection. Without this header, a client would reuse it.
+                    MutableHeaders(scope=message)["Connection"] = "close"
             is_end = message["type"].endswith("response.body") and not message.get("more_body", False)
+            if is_end and is_arriving():  # the client gets time to read the response before the reset
+                await send({**message, "more_body": True})
+                await discard_body(LAST_SECONDS)
+                message = {"type": message["type"]}
             if (not is_end or is_whole) and message["type"] != "websocket.close":
                 await send(message)
                 return

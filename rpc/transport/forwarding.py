@@ -1,8 +1,7 @@
-"""Requests that come through a reverse proxy: how to detect them, and whose they are.
+"""Whose request it is, if it comes through a reverse proxy.
 
-A reverse proxy on the node's machine connects from localhost, so its clients would look like the operator. Any
-forwarding header therefore marks a request as remote. Anybody can send such a header, so the client's address is taken
-only from ``X-Forwarded-For``, and only as far as trusted proxies wrote it.
+Anybody can send a forwarding header. So the client's address is taken only from ``X-Forwarded-For``, and only as far as
+trusted proxies wrote it.
 """
 
 from __future__ import annotations
@@ -13,14 +12,6 @@ from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from starlette.datastructures import Headers
 
 from solvent.rpc.transport.settings import Network
-
-FORWARDING = ("forwarded", "via", "x-real-ip", "x-client-ip", "true-client-ip", "cf-connecting-ip")
-FORWARDING_PREFIX = "x-forwarded-"
-
-
-def is_forwarded(headers: Headers) -> bool:
-    """Return whether a request has a header that reverse proxies add, whatever its value."""
-    return any(name in FORWARDING or name.startswith(FORWARDING_PREFIX) for name in headers)
 
 
 def is_trusted(address: str, trusted: Sequence[Network]) -> bool:

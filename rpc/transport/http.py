@@ -1,11 +1,13 @@
-"""A subclass of hypercorn's connection that needs fewer scheduler turns and packets per request."""
+"""A subclass of hypercorn's connection that speaks only HTTP/1, in fewer scheduler turns and packets."""
 
 from __future__ import annotations
 
 from math import inf
+from typing import Any
 
 import trio
 from hypercorn.events import Closed, Event, RawData, Updated
+from hypercorn.protocol.h11 import H11Protocol
 from hypercorn.trio.tcp_server import TCPServer
 
 from solvent.rpc.transport.connections import GuardedStream, take
@@ -14,6 +16,14 @@ INFORMATIONAL = b"HTTP/1.1 1"
 HEAD = b"HTTP/1.1 "
 READ_BYTES = 64 * 1024
 BODY_READ_BYTES = 512 * 1024
+
+
+class _Http1(H11Protocol):
+    """HTTP/1 that never switches to HTTP/2. After a switch a proxy only copies bytes, so a client could write its own
+    ``X-Forwarded-For``."""
+
+    async def _check_protocol(self, event: Any) -> None:
+        pass
 
 
 class Connection(TCPServer):
@@ -61,6 +71,7 @@ class Connection(TCPServer):
         await self.protocol.handle(Closed())
 
     async def _read_data(self) -> None:
+        self.protocol.protocol.__class__ = _Http1  # hypercorn has no setting for it
         while data := await self._receive():
             await self.protocol.handle(RawData(data))
         if data is not None:

@@ -33,10 +33,11 @@ from solvent.rpc.transport.blob_batches import get_batch, put_batch
 from solvent.rpc.transport.blobs import handle_blob
 from solvent.rpc.transport.connections import ConnectionLimiter, Exemption, GuardedStream, serve_connections
 from solvent.rpc.transport.draining import GET_BATCH, PUT_BATCH, STREAM, drained, is_call
-from solvent.rpc.transport.forwarding import find_client, is_forwarded, rate_key
+from solvent.rpc.transport.forwarding import find_client, rate_key
 from solvent.rpc.transport.health import check_health
 from solvent.rpc.transport.http import Connection
 from solvent.rpc.transport.metrics import build_metrics_app
+from solvent.rpc.transport.operator import OperatorToken
 from solvent.rpc.transport.origins import Origins, cors_headers
 from solvent.rpc.transport.page import is_page_request, serve_page
 from solvent.rpc.transport.protocol import Caller, answer, too_big
@@ -86,6 +87,7 @@ class Server:
         self._rations = DryRunLimiter(trio.current_time)
         self._validations = Validations(trio.current_time)
         self._origins = Origins(settings.origins)
+        self.token = OperatorToken()
 
     def build_app(self) -> ASGIApp:
         """Return the ASGI application."""
@@ -134,7 +136,7 @@ class Server:
         return with_origin
 
     def _caller(self, scope: Scope) -> Caller:
-        is_operator = self.settings.allows_forwarded_unsafe or not is_forwarded(Headers(scope=scope))
+        is_operator = self.settings.is_everybody_operator or self.token.is_in(Headers(scope=scope))
         allows_unsafe = self.settings.allows_unsafe and is_operator
         address = rate_key(scope["client"][0])
         return Caller(
@@ -155,11 +157,13 @@ class Server:
                     return
                 body += message.get("body", b"")
                 if len(body) > self.settings.limits.message_bytes:
+                    body.clear()  # the refusal may wait for the rest
                     refusal = Response(too_big(self.settings.limits.message_bytes), 413, media_type=JSON_TYPE)
                     await refusal(scope, receive, send)
                     return
                 more = message.get("more_body", False)
         if patience.cancelled_caught:
+            body.clear()
             await PlainTextResponse("the request timed out\n", 408)(scope, receive, send)
             return
         pause, batch = trio.lowlevel.checkpoint, self.settings.limits.batch
@@ -207,8 +211,12 @@ async def serve_rpc(
     `solvent.rpc.transport.connections`' business.
     """
     server = Server(node, settings or RpcSettings())
-    task_status.started(server)
-    await _serve(server.build_app(), server.gate, listener, stop, server.answer_when_full)
+    async with trio.open_nursery() as nursery:
+        if server.settings.allows_unsafe:
+            await nursery.start(server.token.serve, *listener.getsockname()[:2])
+        task_status.started(server)
+        await _serve(server.build_app(), server.gate, listener, stop, server.answer_when_full)
+        nursery.cancel_scope.cancel()
 
 
 async def serve_metrics(

@@ -31,7 +31,7 @@ class RpcSettings:
     limits: RpcLimits = field(default_factory=RpcLimits)
     origins: tuple[str, ...] = ()
     allows_unsafe: bool = True
-    allows_forwarded_unsafe: bool = False
-    """Whether requests with forwarding headers get unsafe methods too (`solvent.rpc.transport.forwarding`)."""
+    is_everybody_operator: bool = False
+    """Whether requests without the operator token get unsafe methods too (`solvent.connection.operator_token`)."""
     trusted_proxies: tuple[Network, ...] = ()
     """The reverse proxies whose ``X-Forwarded-For`` names the client."""

@@ -13,8 +13,9 @@ from typing import Any, TypeVar
 import httpx
 
 from solvent.connection.http_proxy import find_http_proxy
+from solvent.connection.operator_token import TOKEN_HEADER, fetch_token
 from solvent.connection.tls import build_tls_context
-from solvent.errors import BadAddress, BadAnswer, RateLimited, rpc_error
+from solvent.errors import METHOD_NOT_FOUND, RATE_LIMITED, BadAddress, BadAnswer, RateLimited, rpc_error
 from solvent.pacing import WINDOW_SECONDS, Pacer
 from solvent.terminal import get_logger
 
@@ -109,9 +110,12 @@ class Endpoint:
             raise httpx.ProxyError(f"HTTP {response.status_code} {response.reason_phrase}")
         require_node(response)
         received, refusal = _parse(response), None
+        may_repeat = any(map(_is_for_operator, received)) and self._renew_token(response.request)
         by_identity = {answer.get("id"): answer for answer in received}
         for request in requests:
             answer = by_identity.get(request["id"]) or received[0]
+            if may_repeat and _is_for_operator(answer):
+                continue
             if "error" in answer and isinstance(error := rpc_error(answer["error"]), RateLimited):
                 refusal = error
             else:
@@ -119,6 +123,21 @@ class Endpoint:
                 self.pacer.on_served()
         if refusal is not None:
             raise refusal
+
+    def _renew_token(self, refused: httpx.Request) -> bool:
+        """Fetch the operator token, and return whether a refused request lacked it. Each start of a node has its own."""
+        url = self.http.base_url
+        token = fetch_token(url.host, url.port or 80) if url.scheme == "http" else None
+        if token is None or token == refused.headers.get(TOKEN_HEADER):
+            return False
+        self.http.headers = {**self.http.headers, TOKEN_HEADER.lower(): token}  # a copy, since other threads read them
+        return True
+
+
+def _is_for_operator(answer: dict[str, Any]) -> bool:
+    """Return whether a call was refused in a way that the operator's may not be."""
+    error = answer.get("error")
+    return isinstance(error, dict) and error.get("code") in (METHOD_NOT_FOUND, RATE_LIMITED)
 
 
 def require_node(response: httpx.Response) -> None:

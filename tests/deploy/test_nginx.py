@@ -8,6 +8,7 @@ import shutil
 import ssl
 import subprocess
 from collections.abc import Iterator
+from contextlib import contextmanager
 from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
@@ -25,14 +26,20 @@ from tests.support.node import ROOT, running_node
 
 NGINX = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
 RATE = 60
+SHIPPED = (ROOT / "deploy" / "nginx.conf").read_text(encoding="utf-8")
+BARE = """server {
+    listen 443 ssl;
+    ssl_certificate /etc/letsencrypt/live/node.example.org/fullchain.pem;
+    ssl_certificate_key /etc/letsencrypt/live/node.example.org/privkey.pem;
+    location / { proxy_pass http://127.0.0.1:9944; }
+}"""
 pytestmark = [pytest.mark.story, pytest.mark.skipif(not NGINX, reason="needs nginx; make test-deploy insists on it")]
 
 
-def write_configuration(folder: Path, port: int, node: str) -> Path:
-    """The shipped file with this test's ports and certificate, inside the least that nginx needs around it."""
+def write_configuration(folder: Path, port: int, node: str, site: str) -> Path:
+    """A site with this test's ports and certificate, inside the least that nginx needs around it."""
     making = "openssl req -x509 -newkey ed25519 -nodes -keyout privkey.pem -out fullchain.pem -subj /CN=test -addext"
     subprocess.run([*making.split(), "subjectAltName=IP:127.0.0.1"], cwd=folder, check=True, capture_output=True)
-    site = (ROOT / "deploy" / "nginx.conf").read_text(encoding="utf-8")
     site = site.replace("listen 443", f"listen 127.0.0.1:{port}").replace("127.0.0.1:9944", node)
     site = site.replace("/etc/letsencrypt/live/node.example.org", str(folder))
     kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
@@ -44,12 +51,18 @@ def write_configuration(folder: Path, port: int, node: str) -> Path:
 
 @pytest.fixture
 def public(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
-    """A client of nginx, once that answers."""
     settings = RpcSettings(RpcLimits(rate=RATE), trusted_proxies=(ip_network("127.0.0.1"),))
+    with behind_nginx(SHIPPED, settings, tmp_path, monkeypatch) as client:
+        yield client
+
+
+@contextmanager
+def behind_nginx(site: str, settings: RpcSettings, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
+    """A client of nginx, once that answers."""
     with running_node(tmp_path / "node", rpc=settings) as (node, direct):
         assert direct.call("system_peers") == []
         port = reserve_port()
-        file = write_configuration(tmp_path, port, f"127.0.0.1:{node.rpc_port}")
+        file = write_configuration(tmp_path, port, f"127.0.0.1:{node.rpc_port}", site)
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "fullchain.pem"))
         command = [str(NGINX), "-e", "stderr", "-c", str(file)]
         with subprocess.Popen(command) as nginx:
@@ -109,6 +122,23 @@ def test_clients_get_safe_methods_only_whatever_headers_they_send(public: Client
     for headers in claims:
         answer = post(public, "127.0.0.2", {"jsonrpc": "2.0", "id": 1, "method": "system_peers"}, headers)
         assert "unsafe" in answer["error"]["message"]
+
+
+def test_a_proxy_that_adds_no_header_gives_safe_methods_only(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with behind_nginx(BARE, RpcSettings(), tmp_path, monkeypatch) as client, pytest.raises(RpcFailed, match="unsafe"):
+        client.call("system_peers")
+
+
+def test_no_upgrade_but_websocket_is_granted(public: Client) -> None:
+    headers = {"Connection": "Upgrade, HTTP2-Settings", "Upgrade": "h2c", "HTTP2-Settings": ""}
+    assert httpx.get(f"{public.url}/health", headers=headers).status_code == 200
+
+
+def test_a_refused_upload_gets_the_nodes_answer_and_loses_no_call(public: Client) -> None:
+    with httpx.Client(base_url=public.url, timeout=60) as http:
+        for size in [100_000] * 30 + [4_000_000] * 10:
+            assert http.put("/blobs/" + "ab" * 32, content=bytes(size)).status_code == 401
+            assert http.post("/", json={"jsonrpc": "2.0", "id": 1, "method": "system_name"}).status_code == 200
 
 
 def test_a_websocket_gets_subscriptions_and_safe_methods_only(public: Client) -> None:

@@ -1,8 +1,9 @@
-"""Requests with forwarding headers get safe methods only, and only trusted proxies can name the client."""
+"""Requests without the operator token get safe methods only, and only trusted proxies can name the client."""
 
 from __future__ import annotations
 
 import random
+import socket
 from collections.abc import Iterator
 from ipaddress import ip_address, ip_network
 from pathlib import Path
@@ -15,6 +16,11 @@ from click.testing import CliRunner
 from starlette.datastructures import Headers
 
 from solvent.cli.node.serving import Serving, serving_options
+from solvent.cli.ports import reserve_port
+from solvent.client import Client
+from solvent.connection.operator_token import TOKEN_HEADER, fetch_token
+from solvent.errors import RpcFailed
+from solvent.rpc.transport import rate_limit
 from solvent.rpc.transport.forwarding import find_client, rate_key
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
 from tests.support.node import running_node
@@ -37,21 +43,61 @@ def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield client.url
 
 
-@pytest.mark.parametrize("header", ["Forwarded", "X-Forwarded-For", "x-forwarded-proto", "X-Real-IP", "Via"])
-def test_a_forwarded_request_gets_safe_methods_only(url: str, header: str) -> None:
-    assert error_code(url, "system_peers", {}) is None
-    assert error_code(url, "system_peers", {header: "127.0.0.1"}) == -32601
-    assert error_code(url, "system_name", {header: ""}) is None
+@pytest.mark.parametrize(
+    "headers", [{}, {"X-Forwarded-For": "127.0.0.1"}, {TOKEN_HEADER: ""}, {TOKEN_HEADER: "0" * 64}]
+)
+def test_a_request_without_the_token_gets_safe_methods_only(url: str, headers: dict[str, str]) -> None:
+    assert error_code(url, "system_peers", headers) == -32601
+    assert error_code(url, "system_name", headers) is None
 
 
-def test_the_refusal_of_a_forwarded_request_names_the_reverse_proxy(url: str) -> None:
-    answer = httpx.post(url, json={"jsonrpc": "2.0", "id": 1, "method": "system_peers"}, headers={"Via": "nginx"})
-    assert "through a reverse proxy" in answer.json()["error"]["message"]
+@pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
+def test_a_client_on_the_nodes_machine_is_the_operator(url: str, host: str) -> None:
+    with Client(url.replace("127.0.0.1", host)) as client:
+        name, peers = client.batch([("system_name", ()), ("system_peers", ())])
+        assert name and peers == []
+        with pytest.raises(RpcFailed, match="did you mean"):
+            client.call("system_peer")
 
 
-def test_the_operator_can_serve_unsafe_methods_to_forwarded_requests(tmp_path: Path) -> None:
-    with running_node(tmp_path, rpc=RpcSettings(allows_forwarded_unsafe=True)) as (_, client):
+def test_the_operator_is_not_rationed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr(rate_limit, "VALIDATING", rate_limit.TimeBudget(1e-9, 0.0))
+    with running_node(tmp_path) as (_, client):
+        assert [error_code(client.url, "payment_queryInfo", {}) for _ in range(2)] == [-32602, -32999]
+        with pytest.raises(RpcFailed) as caught:
+            client.call("payment_queryInfo")
+    assert caught.value.code == -32602
+
+
+def test_a_client_stays_the_operator_of_a_restarted_node(tmp_path: Path) -> None:
+    port, tokens = reserve_port(), set()
+    with Client(f"http://127.0.0.1:{port}") as client:
+        for _ in range(2):
+            with running_node(tmp_path, rpc_port=port):
+                assert client.call("system_peers") == []
+                tokens.add(fetch_token("127.0.0.1", port))
+    assert len(tokens) == 2
+    assert fetch_token("127.0.0.1", port) is None
+
+
+def test_the_operator_can_serve_unsafe_methods_to_everybody(tmp_path: Path) -> None:
+    with running_node(tmp_path, rpc=RpcSettings(is_everybody_operator=True)) as (_, client):
         assert error_code(client.url, "system_peers", {"X-Forwarded-For": "192.0.2.1"}) is None
+
+
+@pytest.mark.parametrize(
+    "request_bytes",
+    [
+        b"GET /health HTTP/1.1\r\nHost: a\r\n"
+        b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: \r\n\r\n",
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+    ],
+    ids=["upgrade", "prior knowledge"],
+)
+def test_the_node_never_switches_to_http_2(url: str, request_bytes: bytes) -> None:
+    with socket.create_connection(("127.0.0.1", httpx.URL(url).port), 60) as link:
+        link.sendall(request_bytes)
+        assert link.recv(10) in (b"HTTP/1.1 2", b"HTTP/1.1 4")
 
 
 @pytest.mark.parametrize(("trusted", "second"), [(TRUSTED, None), ((), -32999)])
@@ -101,5 +147,5 @@ def test_the_options_reach_the_server(tmp_path: Path) -> None:
 
     for arguments in ([], ["--rpc-methods", "unsafe", "--rpc-trusted-proxies", "127.0.0.1, 10.0.0.0/8"]):
         assert CliRunner().invoke(command, arguments).exit_code == 0
-    assert [(one.allows_forwarded_unsafe, one.trusted_proxies) for one in seen] == [(False, ()), (True, TRUSTED)]
+    assert [(one.is_everybody_operator, one.trusted_proxies) for one in seen] == [(False, ()), (True, TRUSTED)]
     assert "give addresses or networks" in CliRunner().invoke(command, ["--rpc-trusted-proxies", "nginx"]).output
