@@ -1,8 +1,8 @@
 """The state machine of a networked node: it takes events and the time, and returns effects.
 
 `ChainNode` joins ledger, pool, importer, sync, author and finality. Its event loop (trio in `node/service.py`, a heap
-of timed events in `node/simulation/simulator.py`) calls the ``on_`` methods with Unix seconds, carries the effects out
-in order, calls `work` while `has_work`, and `on_time` at `wake_at`. At most one `Commit` comes with a call, as the
+of timed events in `node/simulation/simulator.py`) calls the ``on_`` methods with monotonic seconds, carries the effects
+out in order, calls `work` while `has_work`, and `on_time` at `wake_at`. At most one `Commit` comes with a call, as the
 first effect: it must be written before anything else is done with the node, because the ledger reads the database
 directly. Whatever follows from a committed change therefore waits inside for the next `work`.
 """
@@ -102,7 +102,7 @@ class ChainNode:
         self.history = History(ledger, self.requests, self.sync.peers)
         self.keys = Keyring() if keys is None else keys
         self.readiness = ReadinessExchange(ledger, self.keys, self.clock, self.requests)
-        self._quiet_slots, self._quiet_until = quiet_slots, -1
+        self._quiet_slots, self._quiet_until = quiet_slots, -1.0
         self.is_quiet = quiet_slots > 0
         """Whether it still signs nothing, and listens for another node with its keys."""
         self.finality = Finality(ledger, self.clock, self.keys, gossip_seconds, self.is_quiet)
@@ -400,11 +400,10 @@ class ChainNode:
 
     def _end_quiet_period(self, now: float) -> list[NodeEffect]:
         """Start signing once no other node has used these keys for long enough. Old messages prove nothing."""
-        slot = self.clock.slot_at(now)
         is_cut_off = not self._statuses.peers and len(self.finality.voter.voters) > 1
         if self.is_behind or is_cut_off or self._quiet_until < 0:
-            self._quiet_until = slot + self._quiet_slots
-        if slot < self._quiet_until:
+            self._quiet_until = self.clock.start_of(self.clock.slot_at(now) + self._quiet_slots)
+        if now < self._quiet_until:
             return []
         self.is_quiet = False
         return [*self.finality.speak(now)]

@@ -1,4 +1,4 @@
-"""A networked node's time: the system clock, guarded against jumps.
+"""A networked node's time: monotonic for its timers, and the system clock's, guarded against jumps, for its slots.
 
 A validator never authors at or below the highest slot that it has signed. One block with a time from the future would
 therefore silence it until then. So when the system clock jumps ahead of the monotonic one, the node keeps to its own
@@ -31,28 +31,32 @@ def format_time(seconds: float) -> str:
 
 
 class NodeClock:
-    """Unix seconds that never go back, and follow a jump ahead only with a delay. Mutable."""
+    """A monotonic time, and its `offset` from Unix time, which follows a jump ahead only with a delay. Mutable."""
 
     def __init__(self) -> None:
-        self._latest = 0.0
-        self._offset = float("inf")
-        """System time minus monotonic time, when the system clock was last followed."""
+        self._origin = time.time() - read_monotonic()
+        self.offset = 0.0
+        """Unix time minus the time of `now`, as of its last call. It changes when the system clock is set."""
+        self._highest_offset = 0.0
+        """A clock that returns to this after it was set back has not jumped ahead."""
         self._hold_until: float | None = None
-        """The monotonic time up to which the present jump is ignored."""
+        """The time up to which the present jump is ignored."""
 
     def now(self) -> float:
-        """Return the node's time. It stands still while the system clock is behind it."""
-        # Two readings, so that a process which is paused between them sees no jump.
-        before = read_monotonic()
+        """Return monotonic seconds, which were Unix seconds when the node started, and update `offset`."""
+        # Two readings bound the offset, so that a process which is paused between them sees no jump.
+        before = read_monotonic() + self._origin
         system_time = time.time()
-        after = read_monotonic()
-        expected = after + self._offset
-        if self._holds_back(system_time - expected, after):
-            self._latest = max(self._latest, expected)
-        elif system_time >= self._latest:
-            self._latest = system_time
-            self._offset = system_time - before
-        return self._latest
+        after = read_monotonic() + self._origin
+        offset = min(max(self.offset, system_time - after), system_time - before)
+        if not self._holds_back(offset - self._highest_offset, after):
+            self.offset = offset
+            self._highest_offset = max(self._highest_offset, offset)
+        return after
+
+    def unix_time(self) -> float:
+        """Return the Unix seconds that the node goes by."""
+        return self.now() + self.offset
 
     def _holds_back(self, jump: float, monotonic: float) -> bool:
         if jump <= JUMP_SECONDS:
@@ -70,17 +74,8 @@ class NodeClock:
 
     def confirm_jump(self, peer_time: float) -> bool:
         """Accept a jump, and return True, if the peers' time is nearer to the system clock's than to this node's."""
-        own_time = self.now()
+        own_time = self.unix_time()
         if self._hold_until is None or abs(peer_time - time.time()) >= abs(peer_time - own_time):
             return False
-        self._hold_until = read_monotonic()
+        self._hold_until = self.now()
         return True
-
-    def describe_standstill(self) -> str:
-        """Return a warning if the system clock was set back, otherwise an empty string."""
-        if self._latest - time.time() <= JUMP_SECONDS:
-            return ""
-        return (
-            f"the system clock was set back, so this node's timers stand still until {format_time(self._latest)}; "
-            "if the clock is right now, restart the node"
-        )

@@ -157,8 +157,8 @@ class NetworkNode(BaseNode):
         self._nursery: trio.Nursery | None = None
         self._is_warned = False
         self._next_warning = 0.0
-        self._next_reminder = time.time() + CHECKPOINT_SECONDS
         self._clock = NodeClock()
+        self._next_reminder = self._now() + CHECKPOINT_SECONDS
         self._due = 0.0
 
     def _settle_state_window(self, config: NetworkConfig) -> None:
@@ -318,7 +318,7 @@ class NetworkNode(BaseNode):
         return self._now()
 
     def wall_time(self) -> float:
-        return min(time.time(), self._now())
+        return self._clock.unix_time()
 
     def is_syncing(self) -> bool:
         return self.sync_state().is_syncing or self.chain.clock_watch.is_behind()
@@ -327,15 +327,11 @@ class NetworkNode(BaseNode):
         return self.chain.clock_watch.offset()
 
     def timing_problems(self) -> list[str]:
-        problems = (
-            self._clock.describe_standstill(),
-            self._describe_silence(),
-            self.chain.clock_watch.describe_overload(),
-        )
+        problems = (self._describe_silence(), self.chain.clock_watch.describe_overload())
         return [problem for problem in problems if problem]
 
     def _describe_silence(self) -> str:
-        until = self.chain.author.silent_until(self.wall_time())
+        until = self.chain.author.silent_until(self._now())
         if until is None:
             return ""
         return (
@@ -462,7 +458,7 @@ class NetworkNode(BaseNode):
         """Compare the clock with the peers', and warn periodically of what keeps this node from acting in time."""
         watch = self.chain.clock_watch
         watch.on_load(is_overloaded)
-        if self._clock.confirm_jump(self._now() - watch.offset()):
+        if self._clock.confirm_jump(self.wall_time() - watch.offset()):
             return  # the offset was measured against the time before the jump
         problems = self.timing_problems()
         if wrong := watch.describe():
@@ -493,7 +489,9 @@ class NetworkNode(BaseNode):
     # --- effects
 
     def _now(self) -> float:
-        return self._clock.now()
+        now = self._clock.now()
+        self.chain.clock.offset = self._clock.offset
+        return now
 
     def _dispatch(self, effects: Sequence[NodeEffect]) -> None:
         """Perform effects in order, then wake `_drive`."""

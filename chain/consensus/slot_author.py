@@ -57,18 +57,19 @@ class SlotAuthor:
         return self._in_progress is not None
 
     def silent_until(self, now: float) -> float | None:
-        """Return when this validator may author again, if it has signed a slot that is still far ahead."""
+        """Return when this validator may author again, in Unix seconds, if it has signed a slot far ahead."""
         if not self._keys or self._clock.judge(self._authored, now) != "too early":
             return None
-        return self._clock.start_of(self._authored + 1)
+        return self._clock.milliseconds_of(self._authored + 1) / 1000
 
     def on_time(self, now: float, is_overloaded: bool = False) -> None:
         """Start authoring if the current slot is this node's. ``is_overloaded`` is the importer's state."""
         slot = self._clock.slot_at(now)
-        if slot <= self._last_slot or self._in_progress is not None or not self._keys:
+        # If the clock was set back, slots that only passed come again. Those up to the last signed one stay closed.
+        if slot <= self._authored or slot == self._last_slot or self._in_progress is not None or not self._keys:
             return
         self._last_slot = slot
-        if is_overloaded and self._held_since < 0:
+        if is_overloaded and not 0 <= self._held_since <= slot:
             self._held_since = slot
         if is_overloaded and slot - self._held_since < MAX_PAUSE_SLOTS:
             return

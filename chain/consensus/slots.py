@@ -53,19 +53,24 @@ class SlotSigner(Protocol):
         """Return the key's 80-byte VRF proof for ``alpha``."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class SlotClock:
-    """Slots of one network in seconds since the Unix epoch."""
+    """Converts between one network's slots and a node's time, in seconds. Mutable: its node keeps ``offset`` current.
+
+    Only slots follow the system clock. Timers use the node's time itself, so that setting that clock stops none.
+    """
 
     slot_milliseconds: int
+    offset: float = 0.0
+    """Unix time minus the node's time."""
 
     def slot_at(self, now: float) -> int:
         """Return the slot that ``now`` lies in."""
-        return int(now * 1000) // self.slot_milliseconds
+        return int((now + self.offset) * 1000) // self.slot_milliseconds
 
     def start_of(self, slot: int) -> float:
         """Return when a slot begins."""
-        return self.milliseconds_of(slot) / 1000
+        return self.milliseconds_of(slot) / 1000 - self.offset
 
     def milliseconds_of(self, slot: int) -> int:
         """Return the time that a block of this slot carries."""

@@ -133,7 +133,7 @@ class ReadinessExchange:
             return []
         version, slot = newest_sealed(), self._clock.slot_at(now)
         last = self._statements.get(signer.public)
-        if last and (last.version, last.height) == (version, height) and self._age(last, now) < RENEWAL_SECONDS:
+        if last and (last.version, last.height) == (version, height) and abs(self._age(last, now)) < RENEWAL_SECONDS:
             return []
         signature = signer.sign(statement_message(self._ledger.genesis_hash, version, height, slot))
         self._statements[signer.public] = RulesStatement(signer.public, version, height, slot, signature)

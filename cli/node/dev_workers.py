@@ -50,7 +50,7 @@ class DevWorker:
         self._children = children
         self._bond = 0
         self._has_started = False
-        self._began = time.time()
+        self._began = time.monotonic()
         self._earlier_status = read_status(self._folder)
         self._status: dict[str, Any] = {}
         # The monotonic clock stands still while a laptop sleeps, and so does the worker.
@@ -58,7 +58,7 @@ class DevWorker:
 
     def choose_offer(self, state: State) -> list[str]:
         """Return the options of ``solvent worker`` with which it starts now."""
-        self._began = time.time()
+        self._began = time.monotonic()
         self._heard_at = time.monotonic()
         space = shutil.disk_usage(self._chain_folder).free + measure_size(self._folder)
         disk = max(space * OFFERED_PERCENT // 100, LEAST_DISK)
@@ -86,7 +86,7 @@ class DevWorker:
         failure = self._describe_death()
         if not failure and general_problem:
             failure = f"cannot work: {general_problem}"
-        is_new = not self._has_started and time.time() < self._began + SILENT_SECONDS
+        is_new = not self._has_started and time.monotonic() < self._began + SILENT_SECONDS
         is_resuming = workers.PAUSED.contains(state, (self.account, self.role))  # it renews that ask by itself
         reasons = problems | self._status.get("declined", {})
         return {

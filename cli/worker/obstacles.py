@@ -27,7 +27,7 @@ def read_processes(work_dir: Path, account: bytes) -> list[dict[str, Any]]:
     return [
         {
             "role": role,
-            "running": status["running"] and time.time() < status["time"] + 3 * WRITE_SECONDS,
+            "running": status["running"] and abs(time.time() - status["time"]) < 3 * WRITE_SECONDS,
             "time": status["time"],
             "node": status["node"],
             "unusableNodes": status["unusable"],

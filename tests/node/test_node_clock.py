@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
+from solvent.chain.consensus.slots import SlotClock
 from solvent.node import clock as clock_module
 from solvent.node import load
 from solvent.node.clock import HOLD_SECONDS, NodeClock
@@ -41,7 +42,7 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> Machine:
 @pytest.fixture
 def clock(machine: Machine) -> NodeClock:
     clock = NodeClock()
-    assert clock.now() == START
+    assert clock.unix_time() == START
     return clock
 
 
@@ -50,37 +51,38 @@ def test_each_brief_jump_ahead_is_ignored(machine: Machine, clock: NodeClock, ca
         machine.error = error
         machine.elapsed += HOLD_SECONDS - 1
         assert not clock.confirm_jump(START + machine.elapsed)
-        assert clock.now() == START + machine.elapsed
+        assert clock.unix_time() == START + machine.elapsed
     assert caplog.text.count("jumped 28800 seconds ahead") == 2
 
 
 def test_a_jump_is_followed_once_it_has_lasted(machine: Machine, clock: NodeClock) -> None:
     machine.error = HOURS
-    assert clock.now() == START
+    assert clock.unix_time() == START
     machine.elapsed += HOLD_SECONDS
-    assert clock.now() == machine.time()
+    assert clock.unix_time() == machine.time()
 
 
 def test_a_jump_is_followed_once_peers_confirm_it(machine: Machine, clock: NodeClock) -> None:
     machine.error = HOURS
     assert clock.confirm_jump(machine.time() - 1)
-    assert clock.now() == machine.time()
+    assert clock.unix_time() == machine.time()
 
 
 def test_a_small_step_and_a_long_pause_are_followed_at_once(machine: Machine, clock: NodeClock) -> None:
     machine.error = 1.0
     machine.elapsed += HOURS
-    assert clock.now() == machine.time()
+    assert clock.unix_time() == machine.time()
 
 
-def test_time_stands_still_while_the_clock_is_set_back(machine: Machine, clock: NodeClock) -> None:
-    machine.error = -HOURS
-    machine.elapsed += 30
-    assert clock.now() == START
-    assert "until 2027-01-15 08:00:00 UTC" in clock.describe_standstill()
-    machine.error = 0.0
-    assert clock.now() == START + 30
-    assert clock.describe_standstill() == ""
+def test_a_clock_that_is_set_back_moves_the_slots_but_stops_no_timer(machine: Machine, clock: NodeClock) -> None:
+    for error in (-HOURS, -HOURS, 0.0):
+        machine.error = error
+        machine.elapsed += 30
+        now = clock.now()
+        assert now == START + machine.elapsed
+        slots = SlotClock(2000, clock.offset)
+        assert slots.slot_at(now) == machine.time() // 2
+        assert slots.start_of(slots.slot_at(now) + 1) == now + 2
 
 
 @pytest.mark.parametrize(("idle", "elapsed"), [(0.1, SAMPLE_SECONDS), (2.0, SAMPLE_SECONDS + 3)])

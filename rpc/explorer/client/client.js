@@ -106,7 +106,7 @@ export class Client extends Connection {
 
   /** Submit a signed extrinsic, retrying if the node restarts. Throws `RpcError` if the pool rejects it. */
   async handIn(signed) {
-    const deadline = Date.now() + 1000 * this.patience;
+    const deadline = performance.now() + 1000 * this.patience;
     // After a lost response the node may have the extrinsic. No refusal then proves it void, so `wait` has to decide.
     let isUncertain = false;
     for (;;) {
@@ -120,7 +120,7 @@ export class Client extends Connection {
           throw error;
         }
         isUncertain = true;
-        if (Date.now() >= deadline) {
+        if (performance.now() >= deadline) {
           error.message += `; the extrinsic ${signed.hash} may still be executed`;
           throw Object.assign(error, { signed });
         }
@@ -139,7 +139,7 @@ export class Client extends Connection {
    * call may have failed: then `ok` is false, and `error` says why. Throws `Expired`.
    */
   async wait(signed) {
-    let [next, handInAt, isSpent] = [signed.block + 1, Date.now() + RESUBMIT_MS, false];
+    let [next, handInAt, isSpent] = [signed.block + 1, performance.now() + RESUBMIT_MS, false];
     for (;;) {
       const blockHash = await this.call("chain_getBlockHash", [next]);
       if (blockHash !== null) {
@@ -147,16 +147,16 @@ export class Client extends Connection {
         if (outcome) return outcome;
         next += 1;
       } else if (next >= signed.death) throw new Expired("the extrinsic expired before it was included");
-      else if (Date.now() < handInAt) await pause(POLL_MS);
+      else if (performance.now() < handInAt) await pause(POLL_MS);
       else if (isSpent) throw new Expired("another extrinsic of the account used the same nonce");
       else {
         // The node may have lost its pool. If the nonce is used, a change of forks may have put the extrinsic into a
         // block at a height that was searched before.
-        if (await this.#resubmit(signed)) handInAt = Date.now() + RESUBMIT_MS;
+        if (await this.#resubmit(signed)) handInAt = performance.now() + RESUBMIT_MS;
         else {
           isSpent = await this.#isSpent(signed);
           next = signed.block + 1;
-          if (!isSpent) handInAt = Date.now() + RESUBMIT_MS;
+          if (!isSpent) handInAt = performance.now() + RESUBMIT_MS;
         }
       }
     }

@@ -63,12 +63,12 @@ export class Connection extends EventTarget {
 
   /** Call an RPC method. Throws `RpcError`, or `NodeDown` if the node stays unreachable for `patience` seconds. */
   async call(method, params = []) {
-    const deadline = Date.now() + 1000 * this.patience;
+    const deadline = performance.now() + 1000 * this.patience;
     for (;;) {
       try {
         return await this.callOnce(method, params);
       } catch (error) {
-        if (!(error instanceof NodeDown) || Date.now() >= deadline || this.#isClosed) throw error;
+        if (!(error instanceof NodeDown) || performance.now() >= deadline || this.#isClosed) throw error;
       }
       await pause(FIRST_DELAY_MS);
     }
@@ -170,7 +170,7 @@ export class Connection extends EventTarget {
   #tell(subscription, result) {
     const { last, lostAt } = subscription;
     const blocks = between(last, result);
-    const seconds = lostAt === null ? 0 : (Date.now() - lostAt) / 1000;
+    const seconds = lostAt === null ? 0 : (performance.now() - lostAt) / 1000;
     subscription.last = result;
     subscription.lostAt = null;
     subscription.onResult(result, blocks || lostAt !== null ? { seconds, blocks } : null);
@@ -250,7 +250,7 @@ export class Connection extends EventTarget {
     this.#socket = null;
     this.#byIdentity.clear();
     for (const subscription of this.#subscriptions) {
-      if (subscription.identity !== null) subscription.lostAt ??= Date.now();
+      if (subscription.identity !== null) subscription.lostAt ??= performance.now();
       subscription.identity = null;
     }
     for (const id of [...this.#waiting.keys()]) this.#settle(id, { lost: true });
@@ -261,7 +261,7 @@ export class Connection extends EventTarget {
 
   #retry() {
     const wait = this.#delay * (0.8 + 0.4 * Math.random());
-    this.retryAt = Date.now() + wait;
+    this.retryAt = performance.now() + wait;
     this.#timer = setTimeout(() => this.#connect(), wait);
     this.#delay = Math.min(this.#delay * 1.7, LONGEST_DELAY_MS);
   }

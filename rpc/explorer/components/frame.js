@@ -95,7 +95,7 @@ export function showConnection(rpc, chainHead) {
   banner.classList.toggle("behind", lag !== null);
   if (lag) patch(banner, [h("span", {}, lag.text)]);
   if (!isDown) return;
-  const wait = Math.max(0, Math.ceil((rpc.retryAt - Date.now()) / 1000));
+  const wait = Math.max(0, Math.ceil((rpc.retryAt - performance.now()) / 1000));
   const last = chainHead.best ? ` Showing data as of block #${chainHead.best.number}.` : "";
   patch(banner, [
     h("span", {}, "The node is not responding.", last),
@@ -120,7 +120,7 @@ export function markSection(first) {
 
 // --- keyboard
 
-let prefixKeyTime = 0;
+let prefixKeyTime = -Infinity;
 
 function isTyping(target) {
   return target.closest?.("input:not([type=range]), textarea, select, [contenteditable]");
@@ -134,9 +134,9 @@ function onKey(event) {
     box.focus();
     box.select();
   } else if (event.key === "?") showHelp();
-  else if (event.key === "g") prefixKeyTime = Date.now();
-  else if (Date.now() - prefixKeyTime < 1200) {
-    prefixKeyTime = 0;
+  else if (event.key === "g") prefixKeyTime = performance.now();
+  else if (performance.now() - prefixKeyTime < 1200) {
+    prefixKeyTime = -Infinity;
     const section = SECTIONS.find(([, , key]) => key === event.key);
     if (section) location.hash = `#/${section[0]}`;
   } else if (event.key === "[" || event.key === "]")

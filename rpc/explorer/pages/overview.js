@@ -38,7 +38,7 @@ async function load(context) {
   ]);
   await addScores(context, tasks?.items ?? []);
   context.chainHead.statistics = statistics;
-  context.lastFullLoad = Date.now();
+  context.lastFullLoad = performance.now();
   return { statistics, blocks: blocks.items, tasks, disputes: disputes ?? EMPTY_PAGE, extrinsics, rules };
 }
 
@@ -48,7 +48,7 @@ function watch(context) {
     if (!context.data || (summary && summary.skipped)) return context.reload();
     if (summary) context.data.blocks = mergeBlocks(context.data.blocks, [summary], STRIP_BLOCKS);
     context.draw();
-    const wait = context.lastFullLoad + FULL_RELOAD_MS - Date.now();
+    const wait = context.lastFullLoad + FULL_RELOAD_MS - performance.now();
     clearTimeout(context.fullReloadTimer);
     context.fullReloadTimer = setTimeout(() => context.reload(), Math.max(0, wait));
     return undefined;

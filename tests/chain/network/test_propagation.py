@@ -26,6 +26,7 @@ from solvent.chain.network.propagation import ANSWER_SECONDS, ASK_SECONDS, BATCH
 from solvent.chain.network.requests import Requests
 from solvent.chain.network_node import ChainNode
 from solvent.chain.pool import Pool
+from solvent.node.keystore import SeedSigner
 from solvent.runtime.block import (
     IMMORTAL,
     Call,
@@ -115,6 +116,27 @@ def test_a_node_that_joins_late_learns_the_pending_extrinsics(network: PassiveNe
     network.run(4)
     assert len(late.chain.pool) == len(raws)
     assert late.punished == []
+
+
+def test_a_clock_that_is_corrected_backwards_stops_neither_gossip_nor_authoring(network: PassiveNetwork) -> None:
+    alice, bob = network.nodes["Alice"].chain, network.nodes["Bob"].chain
+    late = network.add("Late")
+    late.chain.clock.offset = 3600.0
+    network.run(4)
+    raws = [transfer(alice, nonce) for nonce in range(2)]
+    network.carry_out(late, late.chain.submit(raws[0], network.now)[1])
+    late.chain.clock.offset = 0.0
+    network.carry_out(late, late.chain.submit(raws[1], network.now)[1])
+    assert late.chain.propagation.wake_at() <= network.now + BATCH_SECONDS
+
+    stop_authoring(bob)
+    keys, alice.author._keys = alice.author._keys, Keyring([SeedSigner(derive_seed("//Nobody"))])
+    alice.author.on_time(network.now + 3600)  # a slot that it sees pass, and does not sign
+    alice.author._keys = keys
+    network.run(21)
+    assert late.chain.ledger.head == alice.ledger.head
+    included = [alice.ledger.block(alice.ledger.hash_at(number)) for number in range(alice.ledger.head_number + 1)]
+    assert set(raws) <= {raw for block in included if block for raw in block.body}
 
 
 def test_extrinsics_lost_in_gossip_arrive_by_request(network: PassiveNetwork) -> None:
