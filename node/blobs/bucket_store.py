@@ -19,8 +19,9 @@ import trio
 
 from solvent.node.blobs.bucket import Bucket
 from solvent.node.blobs.errors import BlobUnavailable
+from solvent.node.blobs.eviction import Purpose
 from solvent.node.blobs.incomplete import UNITS_SUFFIX
-from solvent.node.blobs.store import OWNER_SUFFIX, BlobStore
+from solvent.node.blobs.store import OWNER_SUFFIX, BlobStore, explain_full_disk
 from solvent.node.blobs.units import UNIT_BYTES
 
 T = TypeVar("T")
@@ -69,6 +70,15 @@ class BucketStore(BlobStore):
             self._remote.add(root)
 
     # --- what a `BlobStore` does differently
+
+    def limit(self) -> int:
+        return self.capacity
+
+    def _free_space(self, size: int, target: Path, purpose: Purpose, uploader: str) -> None:
+        # Blobs arrive on the disk. Evicting would not help there, since most others are only in the bucket.
+        if (shortfall := size - self._measure_spare_disk()) > 0:
+            raise explain_full_disk(size, shortfall)
+        super()._free_space(size, target, purpose, uploader)
 
     def _accept(self, arrived: Path, root: bytes, size: int, owner: str) -> None:
         super()._accept(arrived, root, size, owner)

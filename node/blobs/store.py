@@ -32,14 +32,22 @@ OWNER_SUFFIX = ".owner"
 """The suffix of the file with a blob's owner. Its modification time is `Entry.offered_at`."""
 OFFERS_SUFFIX = ".offers"
 """The suffix of the file with `Entry.later_offers` as JSON, if there are any."""
-FREE_DISK_SHARE = 0.9
-"""The part of the free disk that a store which follows its disk offers. The chain's database needs the rest."""
+DATABASE_RESERVE = 1024**3
+"""The free bytes that blobs leave on their disk for the chain's database; on a small disk, a quarter of its size."""
+
+
+def explain_full_disk(size: int, shortfall: int) -> BlobQuotaExceeded:
+    """Return the refusal of a blob of ``size`` bytes, of which ``shortfall`` do not fit on the disk."""
+    return BlobQuotaExceeded(
+        f"the blob cannot be stored: No space left on device, which lacks {shortfall} of its {size} bytes beside the "
+        "database's reserve; wait for open tasks to end, or free space on the node's disk"
+    )
 
 
 class BlobStore:
     """The blobs of one node. Mutable. ``find_pinned`` asks the chain which of (root -> owner) must stay; ``is_owing``
     whether an owner must deliver a demanded state, which its quota must not prevent. If the store ``follows_disk``,
-    the free disk takes the place of both capacities as the limit of uploads."""
+    only the free disk limits uploads, and neither capacity."""
 
     def __init__(
         self,
@@ -121,10 +129,17 @@ class BlobStore:
 
     def limit(self) -> int:
         """Return the most bytes that the store may hold now."""
-        if not self.follows_disk:
-            return self.capacity
+        on_disk = max(self.used() + self._measure_spare_disk(), 0)
+        return on_disk if self.follows_disk else min(self.capacity, on_disk)
+
+    def _measure_spare_disk(self) -> int:
+        """Return the free bytes beyond the database's reserve, once all arriving blobs are whole. May be negative."""
+        disk = shutil.disk_usage(self.folder)
         unwritten = sum(upload.size - upload.offset for upload in self._uploads.values())
-        return self.used() - unwritten + int(FREE_DISK_SHARE * shutil.disk_usage(self.folder).free)
+        for path in self._fetching.iterdir():  # these files are sparse
+            status = path.stat()
+            unwritten += max(status.st_size - 512 * status.st_blocks, 0)
+        return disk.free - min(DATABASE_RESERVE, disk.total // 4) - unwritten
 
     def quota(self) -> int:
         """Return the most bytes that one account may be charged."""
@@ -247,7 +262,8 @@ class BlobStore:
 
     def _free_space(self, size: int, target: Path, purpose: Purpose, uploader: str) -> None:
         """Evict interrupted parts, then unpinned blobs, until ``size`` more bytes of the part at ``target`` fit."""
-        missing = self.used() + size - self.limit()
+        limit = self.limit()
+        missing = self.used() + size - limit
         folders = (self._fetching,) if purpose is Purpose.FETCH else (self._fetching, self._incoming)
         if missing > 0:
             for path, kept in self._abandoned_blobs(*folders).items():
@@ -259,14 +275,11 @@ class BlobStore:
             return
         evictable = self._list_evictable(purpose, uploader, self._held())
         shortfall = missing - sum(self._entries[root].size for root in evictable)
-        if shortfall > 0 and self.follows_disk:
-            raise BlobQuotaExceeded(
-                f"the blob cannot be stored: No space left on device, which lacks {shortfall} of its {size} bytes; "
-                "wait for open tasks to end, or free space on the node's disk"
-            )
+        if shortfall > 0 and (self.follows_disk or limit < self.capacity):
+            raise explain_full_disk(size, shortfall)
         if shortfall > 0:
             raise BlobQuotaExceeded(
-                f"no room for {size} bytes: the store keeps at most {self.limit()}, which is {shortfall} too few; "
+                f"no room for {size} bytes: the store keeps at most {limit}, which is {shortfall} too few; "
                 "wait for open tasks to end, or raise the node's --blob-capacity"
             )
         for root in evictable:

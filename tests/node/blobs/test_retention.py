@@ -592,7 +592,9 @@ def test_a_store_without_its_catalog_finds_its_models_on_chain(site: Site, is_to
 
 
 def test_a_store_that_follows_its_disk_is_limited_only_by_that(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=3 * CAPACITY - site.store.used()))
+    monkeypatch.setattr(
+        shutil, "disk_usage", lambda _: SimpleNamespace(total=4 * CAPACITY, free=4 * CAPACITY - site.store.used() - 1)
+    )
     site.store.follows_disk = True
     start = site.upload(ALICE, 2 * CAPACITY)
     with pytest.raises(BlobQuotaExceeded, match="free space on the node's disk"):

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import shutil
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -45,6 +47,25 @@ def test_a_blob_is_read_back_whole_and_in_ranges(tmp_path: Path, size: int) -> N
     root = put(blobs, data)
     assert read(blobs, root) == data
     assert b"".join(blobs.read(root, size // 3, size // 2)) == data[size // 3 : size // 2]
+
+
+def test_uploads_and_fetches_together_leave_a_reserve_for_the_database(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    disk = SimpleNamespace(total=4_000_000, free=2_000_000)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: disk)
+    blobs = BlobStore(tmp_path, 10**9, 10**9)
+    partial_blob = blobs.begin_fetch(b"f" * 32, 400_000)
+    upload = blobs.begin(b"a" * 32, 400_000, "alice", 0)
+    with pytest.raises(BlobQuotaExceeded, match="free space on the node's disk"):
+        blobs.begin(b"b" * 32, 400_000, "bob", 0)
+    put(blobs, bytes(100_000))
+    upload.discard()
+    blobs.end_fetch(partial_blob, False)
+    disk.free = 1000
+    with pytest.raises(BlobQuotaExceeded, match="free space on the node's disk"):
+        put(blobs, b"more")
+    assert blobs.size(tensor_root(bytes(100_000))) == 100_000, "nothing is evicted in vain"
 
 
 def test_blobs_are_found_again_after_a_restart_with_their_owner(tmp_path: Path) -> None:
