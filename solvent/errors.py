@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from solvent.runtime.executive import Failure
 
 SUBMISSION_CODES = range(1010, 1020)
-METHOD_NOT_FOUND = -32601
 RATE_LIMITED = -32999
 START_A_CHAIN = "start a development chain with `solvent dev --workers` in a terminal, or `solvent.dev()` in Python"
 """The advice of `NodeUnreachable`."""

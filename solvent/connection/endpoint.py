@@ -6,7 +6,6 @@ import itertools
 import json
 import math
 import re
-import ssl
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
@@ -14,8 +13,8 @@ import httpx
 
 from solvent.connection.http_proxy import find_http_proxy
 from solvent.connection.operator_token import TOKEN_HEADER, fetch_token
-from solvent.connection.tls import build_tls_context
-from solvent.errors import METHOD_NOT_FOUND, RATE_LIMITED, BadAddress, BadAnswer, RateLimited, rpc_error
+from solvent.connection.tls import choose_tls_context
+from solvent.errors import RATE_LIMITED, BadAddress, BadAnswer, RateLimited, rpc_error
 from solvent.pacing import WINDOW_SECONDS, Pacer
 from solvent.terminal import get_logger
 
@@ -27,6 +26,10 @@ PACED_BATCH = 4
 """The most calls in one request under a rate limit, so that a long batch does not delay more urgent calls."""
 GATEWAY_STATUSES = (502, 503, 504)
 """What a reverse proxy answers if its node is down."""
+LASTING_REFUSALS = (404, 413)
+"""What a reverse proxy answers for a path or a size that it does not pass on."""
+LOGIN_REQUIRED = 511
+"""What a captive portal should answer (RFC 6585, section 6). Most send a redirect or a page instead."""
 PROXY_REFUSALS = (403, 407)
 """What a forward proxy answers if it does not allow the node, or wants a password."""
 logger = get_logger("solvent.client")
@@ -58,9 +61,9 @@ class Endpoint:
 
     def _build_transport(self) -> httpx.HTTPTransport:
         if self.proxy is None:
-            return httpx.HTTPTransport(verify=_authorities(self.url))
+            return httpx.HTTPTransport(verify=choose_tls_context(self.url))
         try:
-            return httpx.HTTPTransport(verify=_authorities(self.url), proxy=self.proxy.url)
+            return httpx.HTTPTransport(verify=choose_tls_context(self.url), proxy=self.proxy.url)
         except ImportError:
             raise self.proxy.failure(self.url, "a SOCKS proxy needs `pip install socksio`") from None
         except (ValueError, httpx.InvalidURL):
@@ -125,7 +128,7 @@ class Endpoint:
             raise refusal
 
     def _renew_token(self, refused: httpx.Request) -> bool:
-        """Fetch the operator token, and return whether a refused request lacked it. Each start of a node has its own."""
+        """Fetch the operator token, and return whether a refused request lacked it. A restart changes it."""
         url = self.http.base_url
         token = fetch_token(url.host, url.port or 80) if url.scheme == "http" else None
         if token is None or token == refused.headers.get(TOKEN_HEADER):
@@ -137,11 +140,14 @@ class Endpoint:
 def _is_for_operator(answer: dict[str, Any]) -> bool:
     """Return whether a call was refused in a way that the operator's may not be."""
     error = answer.get("error")
-    return isinstance(error, dict) and error.get("code") in (METHOD_NOT_FOUND, RATE_LIMITED)
+    if not isinstance(error, dict):
+        return False
+    return error.get("code") == RATE_LIMITED or " is unsafe " in str(error.get("message"))
 
 
 def require_node(response: httpx.Response) -> None:
-    """Raise `RateLimited` for HTTP 429, and ``httpx.TransportError`` if a node is full, or dead behind a proxy."""
+    """Raise `RateLimited` for HTTP 429, and ``httpx.TransportError`` if a node is full, is dead behind a proxy,
+    or something else answers in its place, such as a Wi-Fi network's login page."""
     status, delay = response.status_code, response.headers.get("Retry-After", "")
     if status == 429:
         seconds = min(float(delay), WINDOW_SECONDS) if delay.isdecimal() else 0.0
@@ -149,18 +155,22 @@ def require_node(response: httpx.Response) -> None:
     if status in GATEWAY_STATUSES and "json" not in response.headers.get("Content-Type", ""):
         cause = "its connection limit or its reverse proxy" if status == 503 else "its reverse proxy"
         raise httpx.ProxyError(f"HTTP {status} from {cause}")
-
-
-def _authorities(url: str) -> ssl.SSLContext:
-    """Return httpx's ``verify`` setting. Plain HTTP skips loading the CA certificates, which is slower than a call."""
-    return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if url.lower().startswith("http://") else build_tls_context()
+    if response.is_redirect:
+        raise httpx.ProxyError(f"HTTP {status} redirects to {response.headers.get('Location', '')[:200]!r}")
+    is_page = "html" in response.headers.get("Content-Type", "") and status not in LASTING_REFUSALS
+    if is_page or status == LOGIN_REQUIRED:
+        raise httpx.ProxyError(f"HTTP {status} with a web page, such as a network's login page")
 
 
 def _parse(response: httpx.Response) -> list[dict[str, Any]]:
     try:
         parsed = response.json()
     except ValueError:
-        raise BadAnswer(f"{response.url} answered HTTP {response.status_code} without JSON; is it a node?") from None
+        if response.status_code in LASTING_REFUSALS:
+            raise BadAnswer(
+                f"{response.url} answered HTTP {response.status_code} without JSON; is it a node?"
+            ) from None
+        raise httpx.ProxyError(f"HTTP {response.status_code} without JSON") from None
     answers = parsed if isinstance(parsed, list) else [parsed]
     if not answers or not all(isinstance(answer, dict) for answer in answers):
         raise BadAnswer(f"{response.url} did not answer with JSON-RPC; is it a node?")

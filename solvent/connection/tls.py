@@ -1,11 +1,9 @@
-"""The certificate authorities that a client trusts."""
+"""The certificate authorities that are trusted for nodes and downloads."""
 
 from __future__ import annotations
 
 import os
 import ssl
-
-import httpx
 
 from solvent.errors import ClientError
 
@@ -15,25 +13,30 @@ class UnreadableAuthorities(ClientError, OSError):
 
 
 def build_tls_context() -> ssl.SSLContext:
-    """Return a context that trusts httpx's authorities and the system's, such as a company's own.
+    """Return a context that trusts the operating system's authorities, such as a company's own, and certifi's.
 
-    If ``SSL_CERT_FILE`` or ``SSL_CERT_DIR`` is set, it trusts only the authorities there. A subscription adds
-    OpenSSL's defaults to it.
+    If ``SSL_CERT_FILE`` or ``SSL_CERT_DIR`` is set, it trusts only the authorities there.
 
     :raises UnreadableAuthorities: ``SSL_CERT_FILE`` is wrong.
     """
-    file = os.environ.get("SSL_CERT_FILE")
-    try:
-        context = httpx.create_ssl_context()
-    except OSError as error:
-        if not file:
-            raise
-        raise UnreadableAuthorities(
-            f"cannot load certificate authorities from SSL_CERT_FILE, {file}: {error.strerror}. Set it to a PEM file, "
-            "or unset it"
-        ) from None
-    if folder := os.environ.get("SSL_CERT_DIR"):
-        context.load_verify_locations(capath=folder)  # httpx skips it if there is a file too
-    elif not file:
-        context.load_default_certs()
+    file, folder = os.environ.get("SSL_CERT_FILE") or None, os.environ.get("SSL_CERT_DIR") or None
+    if file or folder:
+        try:
+            return ssl.create_default_context(cafile=file, capath=folder)
+        except OSError as error:
+            raise UnreadableAuthorities(
+                f"cannot load certificate authorities from SSL_CERT_FILE, {file}: {error.strerror}. Set it to a PEM "
+                "file, or unset it"
+            ) from None
+    # Imported late: most commands reach a local node, and the verification page lacks the libraries.
+    import certifi
+    import truststore
+
+    context = truststore.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(certifi.where())  # a small container has no authorities of its own
     return context
+
+
+def choose_tls_context(url: str) -> ssl.SSLContext:
+    """Return the context for a URL. Plain HTTP gets one that trusts nobody, since loading authorities is slow."""
+    return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if url.lower().startswith("http://") else build_tls_context()

@@ -54,7 +54,6 @@ class WebSocket:
     :raises BadAddress: The URL is not valid.
     :raises NodeUnreachable: No node accepts the connection. If a proxy is the cause, this is a `ProxyFailed`.
     :raises RateLimited: The server answered HTTP 429.
-    :raises BadAnswer: The server does not speak WebSocket.
     """
 
     def __init__(self, url: str, timeout: float) -> None:
@@ -130,10 +129,7 @@ def _connect(url: str, timeout: float) -> ClientConnection:
     proxy = find_http_proxy("https" if scheme == "wss" else "http", address.hostname, address.port)
     if proxy is not None and not proxy.can_tunnel:
         proxy = None
-    authorities = None
-    if scheme == "wss":
-        authorities = build_tls_context()
-        authorities.load_default_certs()
+    authorities = build_tls_context() if scheme == "wss" else None
     try:
         return connect(
             address._replace(scheme=scheme, fragment="").geturl(),
@@ -168,7 +164,7 @@ def _explain_handshake(url: str, error: BaseException | None) -> ClientError:
             return RateLimited.of_http(url)
         return NodeUnreachable(f"{url} refused the WebSocket with HTTP status {status}")
     if isinstance(error, InvalidHandshake) and not isinstance(error.__cause__, EOFError):
-        return BadAnswer(f"{url} does not speak WebSocket: {error}")
+        return NodeUnreachable(f"{url} does not speak WebSocket: {error}")  # a login page may answer in its place
     return NodeUnreachable(f"no node answers at {url} ({error})")
 
 

@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, TypeVar
 from urllib.parse import urljoin
 
 from solvent.connection.blobs import root_of_file, seconds_left
+from solvent.connection.tls import choose_tls_context
 from solvent.downloads.url_policy import Reach, Target, admit_url, is_public
 from solvent.errors import FetchFailed, UrlRefused
 from solvent.machine.atomic_files import replacing
@@ -603,7 +604,7 @@ def _open_session(target: Target) -> aiohttp.ClientSession:
         return socket.socket(family, kind, protocol)
 
     return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(socket_factory=connect, force_close=True),
+        connector=aiohttp.TCPConnector(socket_factory=connect, ssl=choose_tls_context(target.url)),
         timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_SECONDS, sock_read=SILENCE_SECONDS),
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,

@@ -19,7 +19,10 @@ import pytest
 
 from solvent.cli.ports import reserve_port
 from solvent.client import Client, NodeUnreachable
-from solvent.errors import RpcFailed
+from solvent.connection.websocket_client import WebSocket
+from solvent.downloads.remote import fetch_url
+from solvent.downloads.url_policy import Reach
+from solvent.errors import FetchFailed, RpcFailed
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
 from solvent.runtime.crypto import derive_seed
 from tests.support.node import ROOT, running_node
@@ -87,6 +90,10 @@ def test_a_client_trusts_the_systems_authorities_unless_a_variable_names_others(
         with Client(public.url, patience=0.0) as client:
             assert client.call("system_name")
             client.subscribe("chain_subscribeNewHeads").close()
+        assert download()
+
+    def download() -> bytes:
+        return fetch_url(f"{public.url}/health", 10_000, Reach(allowed=(public.url,)))
 
     monkeypatch.delenv("SSL_CERT_FILE")
     monkeypatch.delenv("SSL_CERT_DIR", raising=False)
@@ -100,7 +107,10 @@ def test_a_client_trusts_the_systems_authorities_unless_a_variable_names_others(
     monkeypatch.setenv("SSL_CERT_FILE", certifi.where())
     with pytest.raises(NodeUnreachable, match="CERTIFICATE_VERIFY_FAILED"):
         call_and_subscribe()
-    public.subscribe("chain_subscribeNewHeads").close()  # each subscription builds a context, with the system's store
+    with pytest.raises(NodeUnreachable, match="CERTIFICATE_VERIFY_FAILED"):
+        WebSocket(public.url, 60.0)
+    with pytest.raises(FetchFailed, match="CERTIFICATE_VERIFY_FAILED"):
+        download()
 
 
 def test_a_client_trusts_the_authorities_of_both_variables(

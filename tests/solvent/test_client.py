@@ -222,7 +222,7 @@ class Impostor(http.server.BaseHTTPRequestHandler):
 
 @pytest.mark.parametrize(
     "reply",
-    [b"<html>", b"[]", b"[1]", b"{}", b'{"jsonrpc":"2.0","id":1,"error":5}', b'{"jsonrpc":"2.0","id":1,"result":{}}'],
+    [b"[]", b"[1]", b"{}", b'{"jsonrpc":"2.0","id":1,"error":5}', b'{"jsonrpc":"2.0","id":1,"result":{}}'],
 )
 def test_an_impostor_is_a_bad_answer(reply: bytes) -> None:
     with http.server.HTTPServer(("127.0.0.1", 0), Impostor) as server:

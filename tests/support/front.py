@@ -26,6 +26,8 @@ class Front:
     """Answer 502, as nginx does for a dead node."""
     statuses: list[int] = field(default_factory=list)
     """Answer the next requests with these."""
+    pages: list[httpx.Response] = field(default_factory=list)
+    """Answer the next requests with these, as a network's login page does."""
     dies_after: str = ""
     """Pass this method on, lose its response, and go down."""
     swallows: str = ""
@@ -42,6 +44,8 @@ class Front:
     def answer(self, node: httpx.Client, verb: str, path: str, headers: dict[str, str], body: bytes) -> httpx.Response:
         sent = json.loads(body) if verb == "POST" else []
         methods = [one["method"] for one in (sent if isinstance(sent, list) else [sent])]
+        if self.pages:
+            return self.pages.pop(0)
         if self.is_down or self.statuses:
             return httpx.Response(502 if self.is_down else self.statuses.pop(0), text="<html>")
         if "upgrade" in headers or (path == "/health" and self.health is None):

@@ -55,7 +55,7 @@ def test_a_request_without_the_token_gets_safe_methods_only(url: str, headers: d
 def test_a_client_on_the_nodes_machine_is_the_operator(url: str, host: str) -> None:
     with Client(url.replace("127.0.0.1", host)) as client:
         name, peers = client.batch([("system_name", ()), ("system_peers", ())])
-        assert name and peers == []
+        assert (name, peers) == (client.call("system_name"), [])
         with pytest.raises(RpcFailed, match="did you mean"):
             client.call("system_peer")
 

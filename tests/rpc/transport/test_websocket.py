@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import http.client
 import json
 import socket
 import time
@@ -238,7 +239,11 @@ def test_a_rebound_host_name_gets_the_explorers_files_and_nothing_else(running: 
 
 
 @pytest.mark.parametrize("length", ["Content-Length: 2", "Transfer-Encoding: chunked"])
-def test_an_answer_before_the_requests_body_says_that_the_connection_closes(running: Running, length: str) -> None:
+def test_an_answer_before_the_requests_body_says_that_the_connection_closes(
+    running: Running, length: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("solvent.rpc.transport.draining.READ_ON_SECONDS", 0.0)
+    monkeypatch.setattr("solvent.rpc.transport.draining.LAST_SECONDS", 0.0)
     head = ("POST / HTTP/1.1", "Host: localhost", "Origin: http://evil.example", length)
     with socket.create_connection(("127.0.0.1", running[0].rpc_port), 10) as connection:
         connection.sendall("\r\n".join((*head, "", "")).encode())
@@ -283,6 +288,16 @@ def test_a_refused_upgrade_closes_its_connection_without_an_error(
         assert response.startswith(b"HTTP/1.1 403")
         assert b"connection: close" in response.lower()
     assert not [record for record in caplog.records if record.levelname == "ERROR"]
+
+
+def test_a_client_that_reads_only_after_sending_gets_an_early_answer(running: Running) -> None:
+    connection = http.client.HTTPConnection("127.0.0.1", running[0].rpc_port, timeout=60)
+    with closing(connection):
+        for verb, path, status in (("POST", "/", 413), ("PUT", "/blobs/" + "ab" * 32, 401)):
+            connection.request(verb, path, bytes(16 * 2**20))
+            with connection.getresponse() as answer:
+                assert answer.status == status
+                assert answer.read()
 
 
 @pytest.mark.thorough

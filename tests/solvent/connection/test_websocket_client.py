@@ -130,7 +130,8 @@ def test_a_dropped_websocket_closes_even_if_it_is_collected_under_its_own_lock(u
     [
         (b"HTTP/1.1 429 Too Many\r\nContent-Length: 0\r\n\r\n", RateLimited, "HTTP 429"),
         (b"HTTP/1.1 302 Found\r\nLocation: /other\r\nContent-Length: 0\r\n\r\n", NodeUnreachable, "HTTP status 302"),
-        (b"SSH-2.0-server\r\n", BadAnswer, "does not speak WebSocket"),
+        (b"SSH-2.0-server\r\n", NodeUnreachable, "does not speak WebSocket"),
+        (b"HTTP/1.0 200 OK\r\nContent-Length: 6\r\n\r\n<html>", NodeUnreachable, "WebSocket"),
         (b"", NodeUnreachable, "no node answers"),
     ],
 )
