@@ -16,8 +16,6 @@ from solvent.cli.prompts import prompt_hidden
 from solvent.machine.directories import expand_home
 from solvent.node.keystore import PASSWORD_VARIABLE, open_key
 from solvent.runtime.crypto import KeyFormatError, derive_seed
-from solvent.runtime.errors import SolventError
-from solvent.text_files import UnreadableFile, read_text_file
 
 OWN_SURI_HELP = (
     "//Alice, a quoted mnemonic or 0x<seed>, each with an optional //path; @FILE to read it from a file; or the "
@@ -30,10 +28,6 @@ def signer_option(purpose: str, required: bool = True, allows_proxy: bool = True
     """Declare ``--from``, which the command gets as ``suri``. ``purpose`` starts its help."""
     forms = SURI_HELP if allows_proxy else OWN_SURI_HELP
     return click.option("--from", "suri", required=required, metavar="SECRET", help=f"{purpose} SECRET is {forms}.")
-
-
-class UnreadableSecret(SolventError):
-    """The file given as ``@FILE`` cannot be read."""
 
 
 def is_address(suri: str) -> bool:
@@ -56,7 +50,9 @@ def read_secret(suri: str, password_file: Path | None = None) -> bytes:
             password_file = expand_home(os.environ[PASSWORD_VARIABLE])
         return open_key(default_keystore(), suri, password_file, _ask_password).seed
     if suri.startswith("@"):
-        suri = _read_secret_file(expand_home(suri[1:]))
+        from solvent.keys import read_secret_file
+
+        suri = read_secret_file(expand_home(suri[1:]))
     phrase, slashes, path = suri.partition("//")
     # A mnemonic that was copied from a document may have no-break spaces. In a path, they would change the key.
     suri = phrase.replace("\N{NO-BREAK SPACE}", " ") + slashes + path
@@ -67,22 +63,6 @@ def read_secret(suri: str, password_file: Path | None = None) -> bytes:
     from solvent.keys import seed_of
 
     return seed_of(suri)
-
-
-def _read_secret_file(path: Path) -> str:
-    try:
-        secret = read_text_file(path).strip()
-    except UnreadableFile as error:
-        advice = "; check the path, or get a new key from `solvent key generate`" if error.is_missing else ""
-        raise UnreadableSecret(f"{error}{advice}") from None
-    if not secret:
-        raise UnreadableSecret(f"{path} is empty; it must hold a secret on one line")
-    if "\n" in secret:
-        from solvent.keys import validate_not_json
-
-        validate_not_json(secret)
-        raise KeyFormatError(f"{path} has several lines; a secret must be one line of printable text")
-    return secret
 
 
 def _ask_password() -> str:

@@ -11,10 +11,14 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable
 from functools import cache
+from pathlib import Path
 
 from mnemonic import Mnemonic
 
+from solvent.machine.directories import expand_home
 from solvent.runtime.crypto import KeyFormatError, PointError, derive_seed, from_ss58, multiply_point, public_key
+from solvent.runtime.errors import SolventError
+from solvent.text_files import UnreadableFile, read_text_file
 
 WORD_COUNTS = (12, 15, 18, 21, 24)
 DEFAULT_WORDS = 12
@@ -132,6 +136,32 @@ def seed_from_mnemonic(phrase: str, password: str = "") -> bytes:
     """
     salt = b"mnemonic" + password.encode()
     return hashlib.pbkdf2_hmac("sha512", entropy_of(phrase), salt, PBKDF2_ROUNDS)[:32]
+
+
+class UnreadableSecret(SolventError):
+    """The file given as ``@FILE`` cannot be read."""
+
+
+def read_secret_file(path: Path) -> str:
+    """Return the secret URI in a file. Raises `UnreadableSecret` or `KeyFormatError`."""
+    try:
+        secret = read_text_file(path).strip()
+    except UnreadableFile as error:
+        advice = "; check the path, or get a new key from `solvent key generate`" if error.is_missing else ""
+        raise UnreadableSecret(f"{error}{advice}") from None
+    if not secret:
+        raise UnreadableSecret(f"{path} is empty; it must hold a secret on one line")
+    if "\n" in secret:
+        validate_not_json(secret)
+        raise KeyFormatError(f"{path} has several lines; a secret must be one line of printable text")
+    return secret
+
+
+def read_seed(secret: str) -> bytes:
+    """Return the signing seed of a secret URI, or of the one in a file that is given as ``@FILE``."""
+    if secret.startswith(PROXY_PREFIX):
+        return parse_proxy(secret, read_seed)
+    return seed_of(read_secret_file(expand_home(secret[1:])) if secret.startswith("@") else secret)
 
 
 def seed_of(suri: str) -> bytes:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from solvent.client import Client
 from solvent.extrinsics.arguments import require_seed
-from solvent.keys import seed_of
+from solvent.keys import read_seed
 from solvent.ml.submitter.run import DEFAULT_URL
 
 
@@ -13,12 +13,12 @@ class Submitter:
 
     Pass it as the ``account`` of `solvent.train` or `solvent.evaluate`.
 
-    :param secret: the account's 32-byte seed, a mnemonic, or a URI such as ``//Alice``.
+    :param secret: the account's 32-byte seed, a mnemonic, a URI such as ``//Alice``, or ``@FILE`` to read one.
     :param node: the node's URL, or a `Client`, which `close` leaves open.
     """
 
     def __init__(self, secret: str | bytes, node: Client | str = DEFAULT_URL) -> None:
-        self.seed = seed_of(secret) if isinstance(secret, str) else require_seed(secret)
+        self.seed = read_seed(secret) if isinstance(secret, str) else require_seed(secret)
         self.client = Client(node) if isinstance(node, str) else node
         self._owns_client = isinstance(node, str)
 

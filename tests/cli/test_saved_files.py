@@ -14,9 +14,9 @@ from solvent.cli.chains import load_chain
 from solvent.cli.options import Mebibytes, SizeType
 from solvent.cli.paths import UserPath, default_keystore
 from solvent.cli.root import solvent
-from solvent.cli.suri import UnreadableSecret, read_secret
+from solvent.cli.suri import read_secret
 from solvent.cli.worker.config import read_config
-from solvent.keys import DEVELOPMENT_PHRASE, seed_of
+from solvent.keys import DEVELOPMENT_PHRASE, UnreadableSecret, read_seed, seed_of
 from solvent.machine.directories import data_path, expand_home
 from solvent.machine.sizes import InvalidSize, parse_size
 from solvent.node.keystore import Keystore, KeystoreError, open_key, read_password
@@ -210,3 +210,10 @@ def test_an_option_in_mebibytes_also_takes_a_size() -> None:
     assert [kind.convert(value, None, None) for value in (16, "16", "16MiB", "10 MB")] == [16, 16, 16, 10]
     with pytest.raises(click.BadParameter):
         kind.convert("1g", None, None)
+
+
+def test_python_reads_a_key_file_as_the_command_line_does(home: Path) -> None:
+    (home / "key").write_text("//Alice\n")
+    assert read_seed("@~/key") == read_secret("@~/key") == read_seed("//Alice")
+    with pytest.raises(UnreadableSecret, match="check the path"):
+        read_seed("@~/missing")
