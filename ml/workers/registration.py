@@ -10,7 +10,7 @@ from solvent.errors import ExtrinsicExpired, InsufficientBalance, SubmissionRefu
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.exact.speed import promise_speed
 from solvent.ml.workers.resources.compute import Supply
-from solvent.ml.workers.resources.limits import UNLIKELY_REACHED
+from solvent.ml.workers.resources.limits import UNLIKELY_REACHED, Limits
 from solvent.ml.workers.service.departure import record_departure
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.service.renewal import renew_when_due
@@ -63,6 +63,7 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     """Register, top up the bond and set the ask, as far as the chain differs from the offer. Return the chain's record.
 
     :raises HasLeft: if the worker is to take no more tasks, and has none.
+    :raises SecondCopy: if another worker keeps changing the offer.
     """
     record: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
     supply = session.compute.supply
@@ -82,11 +83,33 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
         if not record.capacity:
             return record
 
+    offer = _pause_without_hardware(session, supply, record, offer)
+    limits = _limits_to_state(session, role)
+    own = (terms, _get_limits(session), offer.price, offer.capacity)
+    is_overwriting = False
+    if record is not None and record.bond and record.capacity:
+        on_chain = (_read_terms(session, role), None if limits else own[1], record.price, record.capacity)
+        is_overwriting = session.offer_watch.is_foreign(own, on_chain)
+        if is_overwriting:
+            session.offer_watch.validate_overwrite(session.address, role, bool(record.jobs))
+    updated = _state_offer(session, record, offer, terms, limits, is_paused_by_chain)
+    session.offer_watch.on_stated(own, is_overwriting)
+    return updated
+
+
+def _state_offer(
+    session: Session,
+    record: Worker | None,
+    offer: Offer,
+    terms: workers.SetTerms,
+    limits: Sequence[workers.SetLimits],
+    is_paused_by_chain: bool,
+) -> Worker:
+    """Make the calls for whatever the chain lacks of an offer, and return its record afterwards."""
+    role = terms.role
     if record is not None:  # before an ask that could bring a task which this worker cannot run, or does not want
         _state_terms(session, terms)
         declare_rules(session, role)
-    limits = _limits_to_state(session, role)
-    offer = _pause_without_hardware(session, supply, record, offer)
     if record is None or record.bond == 0:
         _register(session, role, offer, limits)
         _state_terms(session, terms)
@@ -189,15 +212,17 @@ def _is_paused_by_worker(session: Session, record: Worker | None) -> bool:
     return record is not None and bonded is not None and record.bond + record.slashed >= bonded
 
 
+def _read_terms(session: Session, role: str) -> workers.SetTerms | None:
+    stated: workers.Terms | None = session.chain.read(workers.TERMS, (session.account, role))
+    if stated is None:
+        return None
+    return workers.SetTerms(role, stated.maximum_stake, stated.private, stated.longest_window, stated.speed)
+
+
 def _state_terms(session: Session, terms: workers.SetTerms) -> None:
     """Put the worker's terms on chain, unless it has them."""
-    stated: workers.Terms | None = session.chain.read(workers.TERMS, (session.account, terms.role))
-    if stated is not None:
-        on_chain = workers.SetTerms(
-            terms.role, stated.maximum_stake, stated.private, stated.longest_window, stated.speed
-        )
-        if terms == on_chain:
-            return
+    if _read_terms(session, terms.role) == terms:
+        return
     session.call("workers", terms)
     max_stake = None if terms.maximum_stake == consent.ANY_STAKE else terms.maximum_stake
     gflops = speed_in_operations(terms.speed, session.chain.read(system.PARAMETERS).block) / 1e9
@@ -213,10 +238,14 @@ def declare_rules(session: Session, role: str) -> None:
         session.log.event("rules_declared", version=version)
 
 
+def _get_limits(session: Session) -> Limits:
+    return session.reservations.limits if session.cluster else session.limits
+
+
 def _limits_to_state(session: Session, role: str) -> tuple[workers.SetLimits, ...]:
     """Return the call that declares this worker's memory and disk limits, unless the chain has them."""
     stated: workers.Limits | None = session.chain.read(workers.LIMITS, (session.account, role))
-    own = session.reservations.limits if session.cluster else session.limits
+    own = _get_limits(session)
     limits = workers.Limits(min(own.memory, MAXIMUM_AMOUNT), min(own.disk, MAXIMUM_AMOUNT))
     if stated == limits or (stated is None and own is UNLIKELY_REACHED):
         return ()

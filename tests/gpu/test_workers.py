@@ -34,6 +34,7 @@ from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.resources import gpus
 from solvent.ml.workers.resources.compute import NoGpuMemory
 from solvent.ml.workers.resources.gpus import measure_largest
+from solvent.ml.workers.resources.limits import Limits, Need, Reservations
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.solving import kept_activations
 from solvent.ml.workers.verifier import Verifier
@@ -455,3 +456,21 @@ def test_an_init_program_that_is_larger_than_the_step_sets_the_reservation(gpu: 
         allocation.run(init.load, {})
         allocation.run(training.load, {"w": np.zeros(tasks.SHAPE, "<f4")})
     assert gpu.peak() == required_bytes(init.compute_placement())
+
+
+@pytest.mark.parametrize("is_integrated", [False, True])
+def test_only_an_integrated_gpu_takes_from_the_hosts_memory_limit(
+    is_integrated: bool, gpu: StandIn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    compute, reservations = gpus.Gpus("cuda", Mock()), Reservations(tmp_path, Limits(memory=2**30, disk=2**20))
+    monkeypatch.setattr(compute.backends["cuda"].device, "is_integrated", is_integrated)
+    compute.reserve_unified = reservations.reserve_unified
+    allocation = compute.allocation(bytes(32))
+    training = allocation.build_executor(tasks.build_task(TERMS, {}).program, 1, True, is_init=False)
+    reservations.admit(bytes(32), Need(2**30, 0))
+    if is_integrated:
+        with pytest.raises(NoGpuMemory, match="--max-memory"):
+            allocation.reserve(lambda: [training])
+        reservations.limits = Limits(memory=2**31, disk=2**20)
+    allocation.reserve(lambda: [training])
+    assert reservations.reserved_memory() == 2**30 + is_integrated * gpu.used()

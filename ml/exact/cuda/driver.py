@@ -212,7 +212,8 @@ class CudaDevice(Driver):
         self.target = choose_target(self.card.capability)
         self.is_lost = False
         """Whether a call has raised `CudaContextLost`."""
-        self._is_integrated = bool(self._attribute(self._find(number), _INTEGRATED))
+        self.is_integrated = bool(self._attribute(self._find(number), _INTEGRATED))
+        """Whether its memory is the host's."""
         self._allocating = threading.Lock()
         self._context = self._ffi.new("CUcontext *")
         self._check(self._lib.cuDevicePrimaryCtxRetain(self._context, self._find(number)), self.name)
@@ -232,7 +233,7 @@ class CudaDevice(Driver):
         free, total = self._ffi.new("size_t *"), self._ffi.new("size_t *")
         self._call("cuMemGetInfo_v2", free, total)
         # With unified memory, the driver counts the page cache as used, although an allocation would evict it.
-        on_host = min(available_memory(), total[0]) if self._is_integrated else 0
+        on_host = min(available_memory(), total[0]) if self.is_integrated else 0
         return Memory(int(max(free[0], on_host)), int(total[0]))
 
     def allocate(self, size: int) -> int:

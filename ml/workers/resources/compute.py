@@ -104,6 +104,8 @@ class Compute:
         self.device = device
         self.changed: Callable[[], None] = lambda: None
         """Called when the `supply` may have changed."""
+        self.reserve_unified: Callable[[bytes, int], None] = lambda task_id, size: None
+        """Counts a task's bytes on an integrated GPU against the host's memory limit. Raises `NoRoom`."""
         self.busy: set[threading.Thread] = set()
         """The threads that compute for an audit or a dispute now, here or on a cluster."""
         self._allocations: dict[bytes, Allocation] = {}

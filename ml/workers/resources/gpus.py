@@ -25,6 +25,7 @@ from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.gpu_schedule import GpuPlan, compute_gpu_spare, plan_gpu_step
 from solvent.ml.workers.resources.compute import CPU, Allocation, Compute, Executors, NoGpuMemory, Supply
 from solvent.ml.workers.resources.gpu_turns import GpuTurns
+from solvent.ml.workers.resources.limits import NoRoom
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import CheckedProgram
@@ -152,22 +153,31 @@ class GpuAllocation(Allocation):
         is_lasting = True
         for name, backend, others in self._gpus.rank(self):
             try:
-                self.gpu = self._reserve_faster(backend, others, training, needed) or backend.reserve(needed)
+                self.gpu = self._reserve_faster(backend, others, training, needed) or self._take(backend, needed)
                 self.device = name
                 self._is_reserved = True
                 return
-            except CudaOutOfMemory as error:
+            except (CudaOutOfMemory, NoRoom) as error:
                 refusals.append(str(error))
                 is_lasting = is_lasting and not others
             except CudaError as error:
                 self._gpus.lose(name, error)
         raise NoGpuMemory("; ".join(refusals) or f"no GPU is usable: {self._gpus.loss}", is_lasting)
 
+    def _take(self, backend: CudaBackend, size: int) -> CudaBackend:
+        """Reserve ``size`` bytes of a GPU. An integrated GPU's are the host's, and count against its limit too."""
+        self._gpus.reserve_unified(self._task, size if backend.device.is_integrated else 0)
+        try:
+            return backend.reserve(size)
+        except CudaError:
+            self._gpus.reserve_unified(self._task, 0)
+            raise
+
     def _reserve_faster(self, backend: CudaBackend, others: int, training: Executor, needed: int) -> CudaBackend | None:
         """Reserve memory for a faster schedule, if the GPU can spare it. It has so many ``others`` tasks already."""
         if plan := plan_faster_step(training, needed, backend.device.memory().free, others):
-            with suppress(CudaOutOfMemory):  # another task may have been faster
-                reserved = backend.reserve(max(plan.size, needed))
+            with suppress(CudaOutOfMemory, NoRoom):  # another task may have been faster
+                reserved = self._take(backend, max(plan.size, needed))
                 self._schedules[training.checked.root] = plan.schedule
                 return reserved
         return None

@@ -57,12 +57,13 @@ class TooSlow(TaskRefused):
 class NoRoom(TaskRefused):
     """A task needs more bytes of a resource than the limit leaves after the other ``tasks``."""
 
-    def __init__(self, what: str, wanted: int, taken: int, limit: int, tasks: int) -> None:
+    def __init__(self, what: str, wanted: int, taken: int, limit: int, tasks: int, cause: str = "") -> None:
         others = ""
         if taken:
             noun = "task" if tasks == 1 else "tasks"
             others = f", of which {tasks} other {noun} may take {_mib(taken)}"
-        super().__init__(f"it may need {_mib(wanted)} of {what}; the limit is {_mib(limit)} (--max-{what}){others}")
+        cause = cause or f"--max-{what}"
+        super().__init__(f"it may need {_mib(wanted)} of {what}; the limit is {_mib(limit)} ({cause}){others}")
         self.is_lasting = wanted > limit
         """Whether it would not fit alone either."""
 
@@ -92,6 +93,8 @@ class Need:
     """What the worker can lose by the task, in units."""
     overhead: int = 0
     """Memory that disputes may take beyond ``memory`` (`solvent.ml.dispute.costs`)."""
+    unified: int = 0
+    """The host's memory that an integrated GPU holds for it, beyond ``memory``."""
 
     def spilled(self) -> Need:
         """Return the need with its memory on disk."""
@@ -187,14 +190,25 @@ class Reservations:
             if need is None:
                 return
             others = [other for other_id, other in self._needs.items() if other_id != task_id]
-            wanted = need.memory + max(overhead - OVERHEAD_BYTES, 0)
+            wanted = need.memory + need.unified + max(overhead - OVERHEAD_BYTES, 0)
             others_overhead = sum(other.overhead for other in others)
             spare = max(OVERHEAD_BYTES - overhead, 0)
-            taken = sum(other.memory for other in others) + max(others_overhead - spare, 0)
+            taken = sum(other.memory + other.unified for other in others) + max(others_overhead - spare, 0)
             limit = self._total_memory if wanted <= self.limits.memory else self.limits.memory
             if taken + wanted > limit and not is_taken:
                 raise NoRoom("memory", wanted, taken, limit, len(others))
             self._needs[task_id] = replace(need, overhead=overhead)
+
+    def reserve_unified(self, task_id: bytes, size: int) -> None:
+        """Count a task's ``size`` bytes on an integrated GPU against the memory limit. Raises `NoRoom`."""
+        with self._lock:
+            need = self._needs.get(task_id)
+            if need is None:
+                return
+            taken = self.reserved_memory() - need.memory - need.unified
+            if size and taken + need.memory + size > self._total_memory:
+                raise NoRoom("memory", need.memory + size, taken, self._total_memory, len(self._needs) - 1)
+            self._needs[task_id] = replace(need, unified=size)
 
     def borrow(self, size: int) -> bool:
         """Take memory that no task has reserved, and return whether there was enough. A spilled task gets none.
@@ -286,7 +300,7 @@ class Reservations:
     def reserved_memory(self) -> int:
         """Return the bytes of memory that are reserved for the current tasks."""
         with self._lock:
-            return sum(need.memory for need in self._needs.values())
+            return sum(need.memory + need.unified for need in self._needs.values())
 
     def used_disk(self) -> int:
         """Return the bytes of the files on disk."""
@@ -326,15 +340,19 @@ class Reservations:
             elif path.name not in counted and path.name not in kept:
                 with suppress(FileNotFoundError):  # its time was over
                     idle.append((path.stat().st_mtime, path, _size(path)))
-        if reserved + need.disk > self.limits.disk:
-            raise NoRoom("disk", need.disk, reserved, self.limits.disk, len(self.held))
-        excess = reserved + need.disk + sum(size for _, _, size in idle) - self.limits.disk
+        # Other programs may have filled the disk since the limit was chosen.
+        self.folder.mkdir(parents=True, exist_ok=True)
+        limit = min(self.limits.disk, shutil.disk_usage(self.folder).free + self.used_disk())
+        cause = "" if limit == self.limits.disk else f"the space that is left on the disk of {self.folder}"
+        if reserved + need.disk > limit:
+            raise NoRoom("disk", need.disk, reserved, limit, len(self.held), cause)
+        excess = reserved + need.disk + sum(size for _, _, size in idle) - limit
         if excess <= 0:
             return
         at_stake = self._list_at_stake()
         reserved += sum(size for _, path, size in idle if path.name in at_stake)
-        if reserved + need.disk > self.limits.disk:
-            raise NoRoom("disk", need.disk, reserved, self.limits.disk, len(self.held))
+        if reserved + need.disk > limit:
+            raise NoRoom("disk", need.disk, reserved, limit, len(self.held), cause)
         for _, path, size in sorted(idle):
             if excess > 0 and path.name not in at_stake:
                 _delete(path)

@@ -29,6 +29,7 @@ from solvent.ml.workers.resources.gpus import open_compute
 from solvent.ml.workers.resources.limits import UNLIKELY_REACHED, Limits, Reservations
 from solvent.ml.workers.service.jobs import Jobs, ThreadedJobs
 from solvent.ml.workers.service.retention import Sweeper, awaits_finality
+from solvent.ml.workers.service.second_copy import OfferWatch, SecondCopy
 from solvent.ml.workers.service.wakeups import Notifications, WakeTimer
 from solvent.ml.workers.telemetry.event_log import EventLog, format_error
 from solvent.ml.workers.telemetry.metrics import Metrics, PendingCall
@@ -126,6 +127,10 @@ class Session:
         return Secrecy()
 
     @cached_property
+    def offer_watch(self) -> OfferWatch:
+        return OfferWatch()
+
+    @cached_property
     def reservations(self) -> Reservations:
         """The memory and disk reservations of this worker's tasks."""
         return Reservations(self.folder, self.limits, may_return=partial(awaits_finality, self.chain, self.account))
@@ -136,6 +141,7 @@ class Session:
         compute = self.cluster or open_compute(self.device, self.log)
         if isinstance(self.jobs, ThreadedJobs):
             compute.changed = self.jobs.wake
+        compute.reserve_unified = self.reservations.reserve_unified
         return compute
 
     def hold(self, task_ids: Collection[bytes]) -> None:
@@ -334,9 +340,9 @@ def run(
     """Give a worker its turns until it is told to stop. Then call ``on_stop``, before waiting for its jobs.
 
     An unreachable node is logged once, and retried with increasing pauses. `NodeUnreachable` is raised only after
-    ``patience`` seconds. Every other protocol error concerns one task or call: it is logged once, and the worker
-    continues. It takes no turn while ``must_wait`` is true of the best block. ``on_start`` comes before all turns,
-    and is retried like one.
+    ``patience`` seconds, and `SecondCopy` at once. Every other protocol error concerns one task or call: it is logged
+    once, and the worker continues. It takes no turn while ``must_wait`` is true of the best block. ``on_start`` comes
+    before all turns, and is retried like one.
     """
     session = worker.session
     log = worker.session.log
@@ -387,6 +393,9 @@ def run(
         except HasLeft as error:
             log.event("left_the_market", reason=str(error))
             break
+        except SecondCopy:
+            session.jobs.stop()  # without `on_stop`, which would pause the other copy's ask
+            raise
         except (SolventError, MemoryError) as error:  # any task's job may have taken the memory
             # A refusal's message has amounts that keep changing, so repeats are recognised by its reason.
             reason = error.reason if isinstance(error, SubmissionRefused) else ""

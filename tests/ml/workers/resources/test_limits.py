@@ -25,6 +25,7 @@ from solvent.ml.workers.resources.limits import (
     compute_need,
     usable_disk,
 )
+from solvent.ml.workers.service.second_copy import IDLE_LIMIT, NEWCOMER_LIMIT, SecondCopy
 from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.codec import replace
@@ -205,6 +206,45 @@ def test_a_worker_that_was_stopped_asks_for_tasks_again_with_other_limits_and_a_
         refresh_registration(session, "solver", Offer(10, BOND + 1))
     record = market.chain.read(workers.WORKERS, (session.account, "solver"))
     assert (record.bond, record.capacity) == (BOND + 1, 4)
+
+
+def test_a_task_is_refused_if_another_program_has_filled_the_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=1000))
+    reservations = Reservations(tmp_path, Limits(memory=10**6, disk=10**6))
+    reservations.admit(b"a" * 32, Need(0, 600))
+    with pytest.raises(TaskRefused, match="left on the disk"):
+        reservations.admit(b"b" * 32, Need(0, 600))
+    assert reservations.held == {b"a" * 32}
+    reservations.admit(b"b" * 32, Need(0, 600), is_taken=True)
+
+
+def test_an_integrated_gpus_memory_counts_against_the_limit(tmp_path: Path) -> None:
+    reservations = Reservations(tmp_path, Limits(memory=1000, disk=10**6))
+    reservations.admit(b"a" * 32, Need(300, 0))
+    with pytest.raises(TaskRefused, match="--max-memory"):
+        reservations.reserve_unified(b"a" * 32, 701)
+    reservations.reserve_unified(b"a" * 32, 500)
+    with pytest.raises(TaskRefused, match="--max-memory"):
+        reservations.admit(b"b" * 32, Need(300, 0))
+    reservations.hold(())
+    assert reservations.reserved_memory() == 0
+
+
+def test_the_later_of_two_copies_of_a_worker_stops(tmp_path: Path) -> None:
+    market = Market(tmp_path)
+    first, second = (market.session("//Solver1", "solver", Limits(2**30, 2**30), "honest") for _ in range(2))
+    refresh_registration(first, "solver", Offer(10, BOND))
+    for _ in range(NEWCOMER_LIMIT):
+        refresh_registration(second, "solver", Offer(10, BOND, max_window=10**6))
+        refresh_registration(first, "solver", Offer(10, BOND))
+    nonce = market.chain.read(system.NONCES, first.account)
+    with pytest.raises(SecondCopy, match="another solver"):
+        refresh_registration(second, "solver", Offer(10, BOND, max_window=10**6))
+    assert market.chain.read(system.NONCES, first.account) == nonce
+    for price in range(11, 13 + IDLE_LIMIT):  # its own changes do not count
+        refresh_registration(first, "solver", Offer(price, BOND))
 
 
 def test_a_disk_with_less_space_than_the_limit_is_the_limit_and_small_changes_do_not_move_it(
