@@ -28,7 +28,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.errors import START_A_CHAIN, NodeUnreachable, ProxyFailed, WaitTimedOut
 from solvent.extrinsics.arguments import require_seed
-from solvent.keys import ProxySeed, account_of, seed_of
+from solvent.keys import ProxySeed, account_of, read_seed
 from solvent.machine.directories import data_path
 from solvent.ml.progress import stage
 from solvent.ml.submitter.acceptance import read_accept
@@ -112,7 +112,7 @@ def submit(  # noqa: PLR0913 - what to train, and how to pay for it
     :param plan: `Single`, `Parts`, `Shards`, `Sweep`, or one of your own.
     :param request: the terms of each task, such as its mode, its audits, and which workers may read it.
     :param name: the run's name, by default the file's. If it is taken, a number is added.
-    :param account: the secret of the account that pays; on a development chain ``//Submitter`` by default.
+    :param account: the paying account's secret, or ``@FILE``; on a development chain ``//Submitter`` by default.
     :param node: a node's URL or a `Client`; by default ``SOLVENT_URL``, or the node on this machine.
     :param public: as in `solvent.train`.
     :param accept: the known differences that you allow, as in `solvent.train`.
@@ -631,7 +631,7 @@ def connect(account: str | bytes | None, node: Client | str | None) -> tuple[byt
     if not account:
         expect_development_chain(client)
     account = account or DEVELOPMENT_ACCOUNT
-    secret_key = seed_of(account) if isinstance(account, str) else require_seed(account)
+    secret_key = read_seed(account) if isinstance(account, str) else require_seed(account)
     return secret_key, client
 
 

@@ -1,4 +1,4 @@
-"""The node's side of the operator token (`solvent.connection.operator_token`)."""
+"""The node's side of the operator token (`solvent.machine.operator_token`)."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 import trio
 from starlette.datastructures import Headers
 
-from solvent.connection.operator_token import TOKEN_BYTES, TOKEN_HEADER, name_token_socket
+from solvent.machine.operator_token import TOKEN_BYTES, TOKEN_HEADER, name_token_socket
 
 logger = logging.getLogger("solvent.rpc")
 

@@ -32,6 +32,6 @@ class RpcSettings:
     origins: tuple[str, ...] = ()
     allows_unsafe: bool = True
     is_everybody_operator: bool = False
-    """Whether requests without the operator token get unsafe methods too (`solvent.connection.operator_token`)."""
+    """Whether requests without the operator token get unsafe methods too (`solvent.machine.operator_token`)."""
     trusted_proxies: tuple[Network, ...] = ()
     """The reverse proxies whose ``X-Forwarded-For`` names the client."""

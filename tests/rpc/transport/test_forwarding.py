@@ -18,8 +18,8 @@ from starlette.datastructures import Headers
 from solvent.cli.node.serving import Serving, serving_options
 from solvent.cli.ports import reserve_port
 from solvent.client import Client
-from solvent.connection.operator_token import TOKEN_HEADER, fetch_token
 from solvent.errors import RpcFailed
+from solvent.machine.operator_token import TOKEN_HEADER, fetch_token
 from solvent.rpc.transport import rate_limit
 from solvent.rpc.transport.forwarding import find_client, rate_key
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
