@@ -77,7 +77,7 @@ class PageContext {
     this.data = undefined;
     this.isShown = false;
     this.isEnded = false;
-    this.lastLoad = 0;
+    this.lastLoad = -Infinity;
   }
 
   call(method, params) {
@@ -115,7 +115,7 @@ class PageContext {
   /** Schedule a reload. Loads never overlap, and are `MIN_RELOAD_MS` apart. */
   reload() {
     if (this.isEnded || this.timer) return;
-    const wait = this.isLoading ? MIN_RELOAD_MS : Math.max(0, this.lastLoad + MIN_RELOAD_MS - Date.now());
+    const wait = this.isLoading ? MIN_RELOAD_MS : Math.max(0, this.lastLoad + MIN_RELOAD_MS - performance.now());
     this.timer = setTimeout(() => {
       this.timer = undefined;
       if (this.isLoading) this.reload();
@@ -125,7 +125,7 @@ class PageContext {
 
   /** Load again within some time, even if no block arrives. */
   reloadAfter(milliseconds) {
-    const due = Date.now() + milliseconds;
+    const due = performance.now() + milliseconds;
     if (this.reloadDue <= due) return;
     this.reloadDue = due;
     clearTimeout(this.laterTimer);
@@ -146,7 +146,7 @@ class PageContext {
       if (!this.isEnded) this.fail(error);
     } finally {
       this.isLoading = false;
-      this.lastLoad = Date.now();
+      this.lastLoad = performance.now();
     }
   }
 
