@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from operator import attrgetter
@@ -20,6 +20,7 @@ from solvent.formats.half_precision import find_halves, split_name
 from solvent.ml.capture.init.warm_start import find_common, inherit
 from solvent.ml.certificates.differences import (
     Comparison,
+    find_environment,
 )
 from solvent.ml.certificates.folder_tensors import map_model, read_leaves
 from solvent.ml.certificates.formats import is_same_init
@@ -28,7 +29,7 @@ from solvent.ml.certificates.reader_base import list_cached, list_weights
 from solvent.ml.certificates.rounding import Distance, measure_distance
 from solvent.ml.certificates.sample_comparison import OTHER_CPU
 from solvent.ml.exact.executor import Executor
-from solvent.ml.submitter.inputs.embedded_tensors import upload_embedded
+from solvent.ml.training import compiler_version
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import state_layout
@@ -52,18 +53,18 @@ def lacks_halves(bundle: Bundle) -> bool:
     return not find_halves(bundle.start_layout).items() <= Bundle.open(bundle.folder).halves.items()
 
 
-def list_certified_draws(certified: Certified, spec: TaskSpec) -> set[str]:
-    """Return PyTorch's names of the first weights that a task drew from its seed."""
-    init = certified.programs.get(spec.init_program)
-    return set() if init is None else set(describe_weights(check_bytes(init)).drawn)
+def drew_by_default(verified: Verified) -> bool:
+    """Return whether `solvent.train` of the publisher's release may have drawn fresh weights unasked."""
+    environment = find_environment(verified)
+    return environment is None or environment.compiler < compiler_version.KEEPS_WEIGHTS
 
 
-def as_submitted(certified: Certified, spec: TaskSpec, bundle: Bundle) -> Bundle:
-    """Return a bundle that uploads the small weights which a private task uploaded. Its folder is changed."""
-    init = certified.programs.get(spec.init_program)
-    if init is None or not any(task.is_private for task in certified.lineage.values()):
-        return bundle
-    return upload_embedded(bundle, only={name for name, _, _ in check_bytes(init).start_state})
+def has_reinitialized(verified: Verified, spec: TaskSpec, explicit: Collection[str] = ()) -> bool:
+    """Return whether a task drew first weights from its seed, apart from those with an ``explicit`` distribution."""
+    init = verified.certified.programs.get(spec.init_program)
+    if init is None:  # a certificate may have only the program's root
+        return drew_by_default(verified)
+    return any(name not in explicit for name in describe_weights(check_bytes(init)).drawn)
 
 
 def compare_start(comparison: Comparison, verified: Verified, spec: TaskSpec) -> None:

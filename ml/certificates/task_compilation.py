@@ -25,7 +25,7 @@ from solvent.ml.certificates.program_comparison import has_sizes, is_same_traini
 from solvent.ml.certificates.program_costs import count_backed_steps
 from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
-from solvent.ml.certificates.start_comparison import as_submitted, compare_start, lacks_halves, list_certified_draws
+from solvent.ml.certificates.start_comparison import as_submitted, compare_start, has_reinitialized, lacks_halves
 from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.submitter.inputs.start_state import with_init
 from solvent.ml.submitter.tasks.task_files import capture, copy_bundle, open_task
@@ -61,7 +61,7 @@ def compile_twice(verified: Verified, file: Path, scratch: Path) -> list[Bundle]
 def _bind_compiler(verified: Verified, file: Path, as_script: bool = False) -> Callable[..., Bundle]:
     """A script or an archive may keep its fresh weights. They are drawn if the certified task drew its own."""
     first = list_first_tasks(verified.certified)[0]
-    archive = {"reinitialize": True} if list_certified_draws(verified.certified, first.spec) else None
+    archive = {"reinitialize": True} if has_reinitialized(verified, first.spec) else None
     threads = find_threads(verified)
     compile_file = partial(capture, file, archive=archive, as_script=as_script, for_verification=True, threads=threads)
     return lambda *arguments: as_submitted(verified.certified, first.spec, compile_file(*arguments))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import re
 import shlex
-import warnings
 from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
@@ -261,10 +260,7 @@ def test_a_comparison_of_an_unavailable_gradient_norm_stops_the_call_until_it_is
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("is_drawn", [True, False])
-def test_a_hook_that_reads_weights_which_the_task_draws_again_warns_before_paying(
-    is_drawn: bool, notebook: Notebook
-) -> None:
+def test_a_hook_reads_the_first_weights_that_the_task_starts_from(notebook: Notebook) -> None:
     def copy_weights(*_: Any) -> None:
         copies.append(copy.deepcopy(module.state_dict()))
 
@@ -272,20 +268,12 @@ def test_a_hook_that_reads_weights_which_the_task_draws_again_warns_before_payin
     torch.manual_seed(0)
     module = Lit()
     module.net.layer = nn.Linear(6, 3)
-    if not is_drawn:
-        torch.manual_seed(1)  # as the warning advises
     callback = make_callback(lightning.Callback, on_fit_start=copy_weights, on_train_batch_start=copy_weights)
     trainer = lightning.Trainer(max_epochs=1, logger=False, enable_checkpointing=False, callbacks=[callback])
     loader = DataLoader(TensorDataset(X, Y), batch_size=8)
-    with warnings.catch_warnings(action="error", category=TrainingDiffers):
-        if is_drawn:
-            with pytest.raises(TrainingDiffers, match=r"reads net\.layer\.weight before the first update"):
-                solvent.train(trainer, module, loader, **notebook.terms)
-            assert not notebook.tasks
-        else:
-            solvent.train(trainer, module, loader, **notebook.terms)
-            # Adam's first step moves each weight by the learning rate at most.
-            torch.testing.assert_close(copies[-1], copies[0], rtol=0, atol=0.101)
+    solvent.train(trainer, module, loader, **notebook.terms)
+    # Adam's first step moves each weight by the learning rate at most.
+    torch.testing.assert_close(copies[-1], copies[0], rtol=0, atol=0.101)
 
 
 # -- Writing ----------------------------------------------------------------------------------------------------------

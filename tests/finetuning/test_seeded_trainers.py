@@ -1,4 +1,4 @@
-"""A trainer's own seed decides its bits, and a restart that only draws another head pays nothing."""
+"""A trainer's own seed decides its bits, and a restart that draws another head does not pay again."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from transformers import EarlyStoppingCallback, Trainer, TrainingArguments
 
 import solvent
 from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
-from solvent.ml.submitter.train_call.reuse import named_seeds
 from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.finetuning import tiny
 from tests.finetuning.trainers_in_parts import EVERY_TWO, Data, Lit, make
 from tests.support.notebook import Notebook
+from tests.support.restarts import crashing_before_load, restart_process
 from tests.support.seeds import start_unseeded
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
@@ -68,11 +68,13 @@ def test_a_trainers_seed_decides_its_bits_also_the_default_and_0(notebook: Noteb
 
 @pytest.mark.thorough
 def test_a_head_that_is_drawn_before_the_trainer_seeds_is_not_paid_again(notebook: Notebook) -> None:
-    first = train(notebook, "head")
-    with pytest.raises(InvalidRequest, match="from other initial weights"):
-        train(notebook, process=101)
+    with crashing_before_load():
+        train(notebook, "head")
     with pytest.warns(TrainingDiffers, match="gets the model of 'head', which started from other initial weights"):
-        assert train(notebook, "head", process=101) == first
+        train(notebook, "head", process=101)
+    for name in (None, "head"):
+        with pytest.raises(InvalidRequest, match="from other initial weights"):
+            train(notebook, name, process=102)
     assert len(notebook.tasks) == 1
 
 
@@ -110,10 +112,12 @@ def build_embedder(folder: Path, seed: int) -> Any:
 @pytest.mark.thorough
 @pytest.mark.parametrize("build", [build_transformers, build_embedder])
 def test_a_named_trainer_resumes_with_a_fresh_seed(notebook: Notebook, tmp_path: Path, build: Any) -> None:
-    solvent.train(first := build(tmp_path / "first", 1), name="mine", **notebook.terms)
+    with crashing_before_load():
+        solvent.train(build(tmp_path / "crashed", 1), name="mine", **notebook.terms)
     second = build(tmp_path / "second", 2)
     with pytest.warns(TrainingDiffers, match="begun with the seed 1"):
         solvent.train(second, name="mine", **notebook.terms)
+    solvent.train(first := build(tmp_path / "first", 1), name="mine", **notebook.terms)
     assert digest_weights(second.model) == digest_weights(first.model)
     assert (second.args.seed, len(notebook.tasks)) == (2, 1)
 
@@ -130,7 +134,7 @@ def test_a_named_trainer_resumes_its_checkpoint_with_a_fresh_seed(
 
     solvent.train(first := build("first", 1), name="mine", **notebook.terms)
     resumed = build("resumed", 2)
-    named_seeds._HELD.clear()  # as in a new process
+    restart_process()
     with pytest.warns(TrainingDiffers, match="begun with the seed 1"):
         solvent.train(resumed, resume_from_checkpoint=tmp_path / "first/checkpoint-2", name="mine", **notebook.terms)
     assert digest_weights(resumed.model) == digest_weights(first.model)
@@ -149,7 +153,9 @@ def test_a_named_lightning_module_resumes_after_seed_everything(
 
     for variable in ("PL_GLOBAL_SEED", "PL_SEED_WORKERS"):
         monkeypatch.setenv(variable, "0")  # so that it is removed afterwards
-    first = fit(1)
+    with crashing_before_load():
+        fit(1)
     with pytest.warns(TrainingDiffers, match="begun with the seed 1"):
-        assert fit(2) == first
+        resumed = fit(2)
+    assert fit(1) == resumed
     assert len(notebook.tasks) == 1

@@ -13,6 +13,8 @@ from torch import Tensor, nn
 from torch.utils.data import DataLoader, TensorDataset
 from transformers import Trainer, TrainerCallback, TrainingArguments
 
+from tests.support.restarts import restart_process
+
 X = torch.sin(torch.arange(96.0) ** 2).reshape(16, 6)
 Y = X[:, :3].argmax(1)
 ROWS = [{"x": x, "labels": y} for x, y in zip(X, Y, strict=True)]
@@ -67,6 +69,7 @@ class Lit(lightning.LightningModule):
     def __init__(self) -> None:
         super().__init__()
         self.net = Net()
+        restart_process()  # a second module stands for a second run of an unseeded script
 
     def training_step(self, batch: Any, _: int) -> Any:
         return self.net(*batch)["loss"]

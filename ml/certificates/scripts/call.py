@@ -35,6 +35,8 @@ from solvent.ml.submitter.train_call.reuse.seeds import TASK_SEEDS, derive_scrip
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init, digest_weights
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.weights.start_weights import describe_weights
+from solvent.runtime.pallets.tasks.programs import check_bytes
 
 
 def get_model(arguments: TrainArguments) -> nn.Module:
@@ -81,10 +83,15 @@ class ScriptCall:
         """Return a digest of the state that the optimizer has now."""
         return digest_optimizer_state(read_optimizer_state(unwrap(self.model), self._optimizer))
 
-    def keeps_any(self, names: set[str]) -> bool:
-        """Return whether the call leaves one of these weights as it is, even if it is fresh."""
-        config = self._objects.config
-        return not config.reinitialize and bool(names.difference(config.initial or {}))
+    @property
+    def explicit(self) -> set[str]:
+        """The weights for which the call gives a distribution."""
+        return set(self._objects.config.initial or {})
+
+    def draws_unasked(self, bundle: Bundle) -> bool:
+        """Return whether a bundle draws weights that the call would keep."""
+        drawn = describe_weights(check_bytes(bundle.record.init)).drawn
+        return not self._objects.config.reinitialize and not self.explicit.issuperset(drawn)
 
     def compile(self, folder: Path, inherits: bool, reinitialize: bool = False) -> Bundle:
         """Compile the call. If it ``inherits`` a task's state, the bundle has none of the objects' own tensors.

@@ -28,14 +28,13 @@ from solvent.ml.certificates.parts import cut_inputs_of, keeps_seeds, list_parts
 from solvent.ml.certificates.program_comparison import depends_on_seed
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.certificates.scripts.call import ScriptCall, get_model
-from solvent.ml.certificates.start_comparison import as_submitted, list_certified_draws
+from solvent.ml.certificates.start_comparison import as_submitted, drew_by_default, has_reinitialized
 from solvent.ml.progress import stage
 from solvent.ml.submitter.engine.pay_once import derive_order_seed
 from solvent.ml.submitter.inputs.cut_parts import read_inputs
 from solvent.ml.submitter.inputs.equivalence import uses_randomness
 from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.train_call.user_objects import digest_weights
-from solvent.ml.training import compiler_version
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.local import OPERATIONS_PER_SECOND
@@ -136,9 +135,7 @@ class TrainingMatcher:
         self._result: _Result | None = None
         self._trained = WeakSet[nn.Module]()
         self._operations = 0
-        environment = find_environment(verified)
-        self._drew_by_default = environment is None or environment.compiler < compiler_version.KEEPS_WEIGHTS
-        """Whether the publisher's release reinitialized the models of the calls that the folder does not certify."""
+        self._drew_by_default = drew_by_default(verified)
 
     def answer(self, arguments: TrainArguments) -> Any:
         """Return what `solvent.train` does. Raises `SolventError`."""
@@ -158,13 +155,13 @@ class TrainingMatcher:
         if parts[0].origins:
             raise CannotContinue("the folder's training ran in shards, so pass its task file")
         inherits = bool(parts[0].spec.base)
-        redraws = call.keeps_any(list_certified_draws(self._verified.certified, parts[0].spec))
+        redraws = has_reinitialized(self._verified, parts[0].spec, call.explicit)
         self.bundles.append(
             as_submitted(self._verified.certified, parts[0].spec, call.compile(folder, inherits, redraws))
         )
         attempt = self._compare(call, parts, earlier)
         comparison = attempt.comparison
-        if redraws:
+        if not inherits and call.draws_unasked(self.bundles[-1]):
             comparison.remarks.append(REDRAWN)
         if comparison.agrees and not _has_seed(call, comparison.bundle, parts):
             comparison.remarks.append(OTHER_SEED)

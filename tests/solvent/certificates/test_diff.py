@@ -47,6 +47,7 @@ for name in ("rows", "weights"):
         nn.init.orthogonal_(model[0].weight)
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
     terms = {"local": True, "certify": f"{sys.argv[1]}/{name}", "include_data": True}
+    terms["reinitialize"] = name == "rows"
     solvent.train(model, nn.CrossEntropyLoss(), optimizer, (inputs, torch.arange(64) % 2), steps=4, **terms)
 """
 

@@ -73,8 +73,8 @@ def terminal() -> Iterator[None]:
 def test_the_row_of_a_model_without_a_base_names_none(notebook: Notebook) -> None:
     document = verify(notebook.site, Path("model"), "--replay", "all")
     assert describe_claim(document).endswith(
-        "first weights: drawn from the seed, 4 tensors (2.2 kB); "
-        "set by the publisher's program, 2 tensors (640 B): `1.bias`, `1.weight`"
+        "first weights: set by the publisher's program, 2 tensors (640 B): `1.bias`, `1.weight`; "
+        "uploaded by the publisher, 4 tensors (2.2 kB): `0.weight`, `2.weight`, `0.bias`, `2.bias`"
     )
     assert "base" not in str(document["claims"])
 

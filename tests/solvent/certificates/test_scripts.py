@@ -191,7 +191,7 @@ def test_a_main_block_that_writes_elsewhere_still_decides(notebook: Notebook) ->
     main = "os.makedirs('model', exist_ok=True); open('notes', 'w').close(); optimizer.param_groups[0]['lr'] = 0.2"
     text = TASK_FILE.replace("# main", main)
     publish(notebook, text)
-    assert describe_claim(check(notebook, text)).startswith("checked: 3 steps; the script")
+    assert describe_claim(check(notebook, text)).startswith("checked: 3 steps from uploaded weights; the script")
 
 
 @pytest.mark.thorough
@@ -288,7 +288,7 @@ def test_the_row_names_the_call_that_has_the_tasks_seed_or_says_that_none_has(no
 for seed in (1, 2):
     torch.manual_seed(seed)
     model = nn.Linear(4, 2)
-    train(model, loss, torch.optim.SGD(model.parameters(), lr=0.1), (x, y), certify=str(seed), **TERMS)
+    train(model, loss, torch.optim.SGD(model.parameters(), 0.1), (x, y), certify=str(seed), reinitialize=True, **TERMS)
 """
     publish(notebook, text)
     assert describe_claim(check(notebook, text, folder="2")).endswith("call 2 in line 16, gives its program and data")

@@ -21,6 +21,8 @@ from solvent.ml.capture.frontends.archives import Settings, infer_draws, open_ar
 from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.initial import Normal, Uniform
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.weights.start_weights import describe_weights
+from solvent.runtime.pallets.tasks.programs import check_bytes
 
 CLASSES = 3
 
@@ -80,13 +82,26 @@ def build():
 @pytest.mark.extended
 def test_an_exported_model_gives_the_program_of_the_model_itself(tmp_path: Path, samples: Path) -> None:
     path = exported(tmp_path, network(), None)
-    bundle = compile_archive(path, tmp_path / "out", samples, batch_size=6, learning_rate=0.01)
+    bundle = compile_archive(path, tmp_path / "out", samples, batch_size=6, learning_rate=0.01, reinitialize=True)
     same = written(tmp_path, samples, 6, "optim.AdamW(model.parameters(), lr=0.01, weight_decay=0.0)")
     assert bundle.record.train == same.record.train
     assert bundle.record.init == same.record.init
     assert bundle.record.evaluation == same.record.evaluation
     assert bundle.scalars == same.scalars
     assert {tensor.name for tensor in bundle.record.model_tensors} == set(network().state_dict())
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("reinitialize", [False, True])
+def test_an_archive_keeps_its_frozen_weights_and_by_default_all(
+    reinitialize: bool, tmp_path: Path, samples: Path
+) -> None:
+    model = network()
+    model[6].requires_grad_(False)
+    path = exported(tmp_path, model, None)
+    bundle = compile_archive(path, tmp_path / "out", samples, batch_size=6, reinitialize=reinitialize)
+    drawn = set(describe_weights(check_bytes(bundle.record.init)).drawn)
+    assert drawn == ({"0.weight", "0.bias", "8.weight", "8.bias"} if reinitialize else set())
 
 
 @pytest.mark.extended

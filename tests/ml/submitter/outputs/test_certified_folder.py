@@ -30,6 +30,7 @@ from solvent.ml.training.saved_models import model_folder
 from solvent.ml.training.tensors import ArtifactError
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
+from tests.support.restarts import restart_process
 from tests.support.submitting import fetch_model
 from tests.support.verdicts import verify_accepting
 
@@ -129,6 +130,7 @@ def test_an_unusable_folder_is_refused_before_anything_is_paid(notebook: Noteboo
 
 def test_each_round_of_a_loop_replaces_the_folder_also_after_a_restart(notebook: Notebook, tmp_path: Path) -> None:
     for is_restart in (False, True):
+        restart_process()
         model, optimizer = build()
         for _ in range(2):
             train(notebook, model, optimizer, advance=True, certify=tmp_path / "model")

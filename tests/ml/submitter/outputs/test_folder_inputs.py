@@ -33,6 +33,7 @@ from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.chain import account
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
+from tests.support.restarts import restart_process
 from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
@@ -58,6 +59,7 @@ def train(notebook: Notebook, model: nn.Module | None = None, rows: Any = ROWS, 
         model.bias.requires_grad_(False)
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
     keywords = {"steps": 2, "batch_size": 4, "compare": False, "certify": FOLDER, **notebook.terms, **keywords}
+    restart_process()
     solvent.train(model, nn.CrossEntropyLoss(), optimizer, rows, validation=TEST_ROWS, **keywords)
     return model
 

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 import copy
+import json
+import os
+import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -45,6 +49,28 @@ def test_a_folder_does_not_get_weights_that_were_loaded(tmp_path: Path) -> None:
     model.load_state_dict(nn.Linear(200, 3).state_dict())
     train(model, local=True, certify=tmp_path / "model")
     assert not list(tmp_path.glob("model/reproduce/inputs/start-*.safetensors"))
+
+
+SCRIPT = """
+import solvent, torch
+from torch import nn
+
+torch.manual_seed(0)
+model = nn.Sequential(nn.Embedding(40, 30), nn.Linear(30, 30), nn.Linear(30, 2))
+rows = torch.arange(40), torch.arange(40) % 2
+optimizer = torch.optim.SGD(model.parameters(), 0.1)
+solvent.train(model, nn.CrossEntropyLoss(), optimizer, rows, steps=2, local=True, certify="model")
+"""
+
+
+@pytest.mark.thorough
+def test_a_seeded_script_that_keeps_its_weights_is_confirmed_on_another_cpu(tmp_path: Path) -> None:
+    (tmp_path / "train.py").write_text(SCRIPT)
+    subprocess.run([sys.executable, "train.py"], cwd=tmp_path, check=True)
+    command = [Path(sys.executable).with_name("solvent"), "verify", "model", "--task", "train.py", "--replay", "all"]
+    another_cpu = os.environ | {"ATEN_CPU_CAPABILITY": "default", "XDG_DATA_HOME": str(tmp_path / "reader")}
+    done = subprocess.run([*command, "--json"], cwd=tmp_path, env=another_cpu, capture_output=True, check=False)
+    assert json.loads(done.stdout)["verdict"] == "verified", done
 
 
 def test_the_price_shows_the_upload_and_how_to_spare_a_large_one(
