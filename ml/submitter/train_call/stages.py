@@ -82,10 +82,11 @@ def run_stages(adapter: Adapter) -> Any:
 
 def _list_settled(run: Run | LocalRun) -> set[Kind]:
     """Return the kinds that no later stage refuses: those that a run began with; all if another release paid for it."""
-    if isinstance(run, Run) and run.journal.compiler_version != compiler_version.CURRENT:
+    if isinstance(run, LocalRun):
+        return {kind for kind, _ in run.bundle.refusals}
+    if run.journal.compiler_version != compiler_version.CURRENT:
         return set(Kind)
-    bundle = run.builder.bundle if isinstance(run, Run) else run.bundle
-    return {difference.kind for difference in bundle.refusals}
+    return {kind for kind, _ in run.builder.bundle.refusals}
 
 
 def build_adapter(

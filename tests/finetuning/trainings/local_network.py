@@ -28,6 +28,7 @@ from solvent.ml.submitter.train_call import budget_check, plain_adapter, stages
 from solvent.ml.submitter.train_call.trainers import trainer_adapter
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.metric_log import select_reports
+from solvent.ml.training.compiler_version import CURRENT
 from solvent.ml.training.differences import Kind
 from solvent.ml.training.local import run_locally
 from solvent.runtime.codec import encode, replace
@@ -143,7 +144,9 @@ class _Network:
             client=call.payer.client,
             plan=Single(),
             builder=SimpleNamespace(bundle=bundle, schedules={ONLY_VARIANT: range(bundle.record.steps)}),
-            journal=SimpleNamespace(paid=0, fees=0, entries=[], rounds=[SimpleNamespace(ranking=[finished])]),
+            journal=SimpleNamespace(
+                paid=0, fees=0, entries=[], rounds=[SimpleNamespace(ranking=[finished])], compiler_version=CURRENT
+            ),
         )
 
     def follow(self, run: Any, *_: Any) -> Trained:
