@@ -40,13 +40,14 @@ from solvent.ml.certificates.start_comparison import (
     compare_uploaded,
 )
 from solvent.ml.certificates.task_compilation import RESIZED
+from solvent.ml.submitter.train_call.reuse.seeds import CHOSEN_SEEDS
 from solvent.ml.training.bundle import MAY_STOP_FILE, Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.training.weights.weight_cache import read_shared
 from solvent.runtime.pallets.tasks import TaskSpec
 
-CHOSEN_SEED = "The submitter did not pick the task's seed for its result. A task file does not fix that seed."
+CHOSEN_SEED = "The submitter did not pick the task's seed for its result. The comparison does not cover that seed."
 
 
 def confirm_inputs(
@@ -70,7 +71,7 @@ def confirm_inputs(
         may_stop = source.is_file() and (bundle.folder / MAY_STOP_FILE).exists()
         compare_training(comparison, verified, parts, read_base(comparison, parts[0].spec, base), may_stop)
     if depends_on_seed(bundle):
-        comparison.findings.assumed.append(CHOSEN_SEED)
+        _compare_seed(comparison, verified, parts)
     record_training(verified, comparison, parts, excuses, f"the {comparison.source} gives")
     return shards
 
@@ -126,6 +127,16 @@ def _compare_schedule(comparison: Comparison, parts: Sequence[SettledTask], may_
     else:
         summary = f"its training did not run the {comparison.source}'s steps once from start to end"
         comparison.findings.object_to(TRAINING, OTHER_TRAINING, summary, reason)
+
+
+def _compare_seed(comparison: Comparison, verified: Verified, parts: Sequence[SettledTask]) -> None:
+    comparison.findings.assumed.append(CHOSEN_SEED)
+    own, seed = comparison.bundle.seed, parts[0].spec.seed
+    # A larger seed may be one that `solvent.train` derived from the file's, and earlier releases ignored the file's.
+    is_given = seed < CHOSEN_SEEDS and not parts[0].origins and not describe_other_compiler(verified.folder, parts)
+    if own is not None and own != seed and is_given:
+        comparison.remarks.append("but not with its own seed")
+        object_to_seed(comparison)
 
 
 def object_to_seed(comparison: Comparison) -> None:

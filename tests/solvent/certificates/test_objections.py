@@ -8,8 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
 from solvent.certificates import NotChecked, Unconfirmed, verify_folder
+from solvent.cli.root import solvent
 from solvent.ml.submitter.tasks import task_files
 from solvent.ml.training.saved_models.suggestion import suggest_verification
 from tests.solvent.certificates.chains import PLAN, SOLVER, VERIFIER, certify_with_inputs
@@ -148,6 +150,17 @@ if __name__ == "__main__":
     (reason,) = check(longer)["unconfirmed"]
     assert reason.startswith("The task file has 20 steps in batches of 10, and the folder 3 steps in batches of 2.")
     assert check(longer, "--accept", "other-training")["accepted"] == ["other-training"]
+
+
+@pytest.mark.extended
+@pytest.mark.usefixtures("_elsewhere")
+def test_another_seed_than_the_task_files_is_another_training() -> None:
+    Path("task.py").write_text(TASK_FILE)
+    arguments = ["task", "run", "task.py", "--seed", "977", "--certify", "model", "--include-data"]
+    assert CliRunner().invoke(solvent, arguments, catch_exceptions=False).exit_code == 0
+    assert check(f"{TASK_FILE}torch.manual_seed(977)")["ok"]
+    (reason,) = check(f"{TASK_FILE}torch.manual_seed(5)")["unconfirmed"]
+    assert reason.startswith("The task's seed does not follow from the task file's.")
 
 
 @pytest.mark.extended
