@@ -201,7 +201,7 @@ def test_a_certified_folder_verifies_unless_a_weight_has_changed(file: Path, tmp
 @each("certified.tar.xz")
 def test_a_certified_training_replays_from_its_notebook(file: Path, tmp_path: Path) -> None:
     report = verify(file, unpack(file, tmp_path), "--task", upgrade_notebook(file, tmp_path), "--replay", "all")
-    assert report["verdict"] == "verified", report
+    assert report["verdict"] == "verified", report["unconfirmed"]
     checked = [claim["subject"] for claim in report["claims"] if claim["standing"] == "checked"]
     assert checked == ["training", "computation"]
 
