@@ -31,9 +31,9 @@ REPLAY_LIBRARIES = ("numpy", "safetensors", "cffi", "_cffi_backend")
 def command(a: Path, b: Path, as_json: bool) -> None:
     """Say why the certified models in the folders A and B differ.
 
-    It compares their trainings' programs, rows, first weights, seeds, learning rates, steps and batch sizes, or else
-    finds the first segment that differs. Then it compares their weights, configurations and scores. It replays
-    nothing, and needs the extra [replay], but no PyTorch.
+    It compares their trainings' models, rows, first weights, seeds and hyperparameters, or else finds the first
+    segment that differs. Then it compares their weights, configurations and scores. It replays nothing, and
+    needs the extra [replay], but no PyTorch.
 
     Exits with 0 if the folders are equal, with 1 if they differ, and with 2 if they could not be compared.
     """

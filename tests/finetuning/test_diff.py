@@ -9,10 +9,13 @@ from typing import Any
 import pytest
 import torch
 from torch import Tensor, nn
-from transformers import Trainer, TrainingArguments
+from transformers import LlamaConfig, LlamaForCausalLM, Trainer, TrainingArguments
 
 import solvent
+from solvent.certificates.verifying import verify_unanchored
 from solvent.ml.certificates.diff.folders import compare_folders
+from solvent.ml.certificates.diff.samples import is_packed
+from solvent.ml.certificates.diff.trainings import list_trainings
 from solvent.ml.submitter.train_call.trainers import division
 from solvent.runtime.pallets import workers
 from tests.support.notebook import Notebook
@@ -60,3 +63,47 @@ def test_parts_are_no_difference_unless_they_draw_other_dropout(
     report = compare_folders(train("local-dropout", {"local": True}, 0.5), train("dropout", notebook.terms, 0.5))
     assert [(cause.subject, cause.where) for cause in report.causes] == [("parts", {"step": 2})] * is_cut
     assert bool(report.results) == is_cut
+
+
+def pad(rows: list[dict[str, list[int]]]) -> dict[str, Tensor]:
+    def stack(name: str, value: int) -> Tensor:
+        return nn.utils.rnn.pad_sequence([torch.tensor(row[name]) for row in rows], True, value)
+
+    mask = (stack("input_ids", -1) >= 0).long()
+    return {"input_ids": stack("input_ids", 0), "attention_mask": mask, "labels": stack("labels", -100)}
+
+
+def finetune(name: str, is_ragged: bool, **changes: Any) -> Path:
+    """Train a tiny language model for an epoch, on rows that have other numbers of labels."""
+    torch.manual_seed(0)
+    sizes = {"vocab_size": 40, "hidden_size": 8, "intermediate_size": 8, "num_attention_heads": 1}
+    model = LlamaForCausalLM(LlamaConfig(num_hidden_layers=1, **sizes))
+    tokens = [list(range(row, row + (4 + row % 5 * 3 if is_ragged else 6))) for row in range(16)]
+    rows = [{"input_ids": ids, "labels": [-100] * (ids[0] % 4) + ids[ids[0] % 4 :]} for ids in tokens]
+    settings = {"per_device_train_batch_size": 2, "gradient_accumulation_steps": 2, "num_train_epochs": 1}
+    settings |= {"learning_rate": 1e-3, "weight_decay": 0.01, "warmup_steps": 1, "data_seed": 1, **changes}
+    arguments = TrainingArguments(f"{name}-out", save_strategy="no", use_cpu=True, **settings)
+    trainer = Trainer(model, arguments, pad, rows)
+    request = solvent.Request(seed=0)
+    solvent.train(trainer, certify=name, include_data=True, local=True, compare=False, request=request)
+    return Path(name)
+
+
+@pytest.mark.parametrize("is_ragged", [False, True])
+def test_a_trainers_arguments_are_named(is_ragged: bool) -> None:
+    first = finetune("first", is_ragged)
+    assert is_packed(list_trainings(verify_unanchored(first))[0].spec.data) == is_ragged
+
+    def compare(**changes: Any) -> dict[str, str]:
+        report = compare_folders(first, finetune("-".join(changes), is_ragged, **changes))
+        return {cause.subject: cause.text for cause in report.causes}
+
+    causes = compare(weight_decay=0.1, adam_beta2=0.95, max_grad_norm=0.5, data_seed=2)
+    assert causes.keys() == {"weight decay", "betas", "gradient clipping", "order"}, causes
+    assert causes["weight decay"].startswith("0.01 in A, 0.1 in B, for ")
+    assert causes["order"].startswith("the same rows are in another order")
+    causes = compare(gradient_accumulation_steps=1, max_steps=4)
+    assert causes["batch size" if is_ragged else "gradient accumulation"].endswith(
+        "4 in A, 2 in B" if is_ragged else "2 in A, 1 in B"
+    )
+    assert not causes.keys() & {"learning rates", "steps", "program"}, causes

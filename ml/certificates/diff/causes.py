@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import groupby
 
-import numpy as np
-
 from solvent.certificates.evidence import count, quote
 from solvent.certificates.steps import find_ends, show_steps
-from solvent.ml.certificates.diff.arrays import mark_differing
 from solvent.ml.certificates.diff.first_weights import compare_first_weights
-from solvent.ml.certificates.diff.report import Report, name_lacking, show_both, show_names
+from solvent.ml.certificates.diff.programs import compare_programs
+from solvent.ml.certificates.diff.report import Report, show_both
 from solvent.ml.certificates.diff.rows import compare_rows
+from solvent.ml.certificates.diff.schedules import compare_schedules
 from solvent.ml.certificates.diff.trainings import Part, Training
 from solvent.ml.training.saved_models.input_files import read_environment
 from solvent.runtime.codec import replace
@@ -28,44 +27,20 @@ DERIVED_SEED = (
 def compare_trainings(a: Training, b: Training) -> Report:
     """Return how two trainings differ."""
     report = Report()
-    _compare_programs(report, a, b)
+    compare_programs(report, a, b)
     compare_rows(report, a, b)
     compare_first_weights(report, a, b)
     _compare_seeds(report, a, b)
-    _compare_scalars(report, a, b)
     _compare_sizes(report, a, b)
+    compare_schedules(report, a, b)
     _compare_parts(report, a, b)
+    if not report.causes and (a.spec.program, a.spec.data.root) != (b.spec.program, b.spec.data.root):
+        report.add_cause("program", "the same rows and settings are batched or computed differently")
     if report.causes:
         _compare_environments(report, a, b)
     else:
         _compare_checkpoints(report, a, b)
     return report
-
-
-def _compare_programs(report: Report, a: Training, b: Training) -> None:
-    if a.spec.program == b.spec.program:
-        return
-    if a.program is None or b.program is None:
-        detail = f"{name_lacking(a.program, b.program)} a readable one"
-    else:
-        detail = _describe_programs(a.program, b.program)
-    report.add_cause("program", f"the programs of a step differ: {detail}")
-
-
-def _describe_programs(a: CheckedProgram, b: CheckedProgram) -> str:
-    for kind, noun in (("state", "tensors"), ("batch", "batches"), ("scalar", "step scalars")):
-        read_a, read_b = ({source for source in one.program.inputs if source.kind == kind} for one in (a, b))
-        if names := sorted({source.name for source in read_a ^ read_b}):
-            return f"they read other {noun}, or in other shapes: {show_names(names)}"
-    nodes_a, nodes_b = a.program.nodes, b.program.nodes
-    for number, (node_a, node_b) in enumerate(zip(nodes_a, nodes_b, strict=False)):
-        if node_a.op != node_b.op:
-            return f"operation {number:,} is {show_both(quote(node_a.op), quote(node_b.op))}"
-        if node_a != node_b:
-            return f"operation {number:,}, a {quote(node_a.op)}, has other settings or inputs"
-    if len(nodes_a) != len(nodes_b):
-        return show_both(count(len(nodes_a), "operation"), f"{len(nodes_b):,}")
-    return "they have the same operations, but other inputs or outputs"
 
 
 def _compare_seeds(report: Report, a: Training, b: Training) -> None:
@@ -93,36 +68,10 @@ def _may_draw(program: CheckedProgram | None) -> bool:
     return any(keys.intersection(node.inputs) for node in program.program.nodes)
 
 
-def _compare_scalars(report: Report, a: Training, b: Training) -> None:
-    subject = "learning rates"
-    names_a, names_b = a.spec.scalar_names, b.spec.scalar_names
-    if (names_a, a.spec.scalars_root) == (names_b, b.spec.scalars_root):
-        return
-    if alone := sorted({*names_a} ^ {*names_b}):
-        report.add_cause(subject, f"only one schedule has {show_names(alone)}")
-    if a.scalars is None or b.scalars is None:
-        lack = f"{name_lacking(a.scalars, b.scalars)} scalars.bin"
-        if (names_a, a.spec.scalar_rows) == (names_b, b.spec.scalar_rows):
-            report.add_cause(subject, f"the schedules differ; {lack}, so no step can be named")
-        else:
-            report.uncompared.append(f"The values of the learning rates: {lack}.")
-        return
-    names = [name for name in names_a if name in names_b]
-    shared = slice(max(a.steps.start, b.steps.start), min(a.steps.stop, b.steps.stop))
-    table_a = a.scalars[shared][:, [names_a.index(name) for name in names]]
-    table_b = b.scalars[shared][:, [names_b.index(name) for name in names]]
-    differs = mark_differing(table_a, table_b)
-    if differs.any():
-        row, column = np.unravel_index(differs.argmax(), differs.shape)
-        step = shared.start + int(row) + 1
-        values = show_both(str(table_a[row, column]), str(table_b[row, column]))
-        text = f"they first differ at {a.step_name} {step:,}, where {quote(names[column])} is {values}"
-        report.add_cause(subject, text, step=step, scalar=names[column])
-
-
 def _compare_sizes(report: Report, a: Training, b: Training) -> None:
-    if a.steps != b.steps:
-        report.add_cause("steps", show_both(_show_steps(a), _show_steps(b)))
+    steps_a, steps_b = _show_steps(a), _show_steps(b)
+    if steps_a != steps_b:  # the same steps in other micro-batches are reported with the schedule
+        report.add_cause("steps", show_both(steps_a, steps_b))
     if a.spec.data.batch_size != b.spec.data.batch_size:
         report.add_cause("batch size", show_both(f"{a.spec.data.batch_size:,}", f"{b.spec.data.batch_size:,}"))
 

@@ -60,6 +60,11 @@ def show_names(names: Sequence[str]) -> str:
     return f"{listed} and {len(names) - LISTED_NAMES:,} more" if len(names) > LISTED_NAMES else listed
 
 
+def show_scope(names: Sequence[str], total: int) -> str:
+    """Return the end of a sentence about some of a ``total`` of parameters; nothing if it is about all."""
+    return "" if len(names) == total else f", for {show_names(names)}"
+
+
 def name_lacking(in_a: object, in_b: object) -> str:
     """Return the start of a sentence about the folders whose value is None."""
     if in_a is None and in_b is None:

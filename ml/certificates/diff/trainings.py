@@ -16,6 +16,8 @@ from solvent.certificates.standings import continues_training
 from solvent.certificates.steps import accumulates
 from solvent.certificates.validation import check_untrusted
 from solvent.certificates.weights import Leaf
+from solvent.ml.certificates.diff.samples import Sample, list_samples
+from solvent.ml.certificates.diff.settings import Settings
 from solvent.ml.certificates.parts import cut_inputs_of, is_cut
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Inputs
@@ -82,6 +84,11 @@ class Training:
         return self._check(self.spec.program)
 
     @cached_property
+    def settings(self) -> Settings | None:
+        """What that program shows of its user's choices."""
+        return self.program and Settings(self.program)
+
+    @cached_property
     def init(self) -> CheckedProgram | None:
         """The init program; also None if it needs none."""
         return self._check(self.spec.init_program)
@@ -90,6 +97,11 @@ class Training:
     def rows(self) -> Tensors | None:
         """The rows, by field."""
         return input_files.read_samples(self.verified.folder, self.spec)
+
+    @cached_property
+    def samples(self) -> list[Sample] | None:
+        """The user's samples in those rows."""
+        return None if self.rows is None else list_samples(self.spec.data, self.rows)
 
     @cached_property
     def scalars(self) -> np.ndarray | None:

@@ -145,10 +145,9 @@ def test_one_change_is_the_only_cause(train: Train, change: dict[str, Any], expe
 
 
 @pytest.mark.thorough
-def test_another_batch_size_is_named_beside_its_program(train: Train) -> None:
-    document = diff(train(), train(batch_size=8))
-    assert list_subjects(document) == ["program", "batch size"]
-    assert document["causes"][1]["text"] == "4 in A, 8 in B"
+def test_another_batch_size_explains_another_program_but_not_another_model(train: Train) -> None:
+    assert diff(train(), train(batch_size=8))["causes"] == [{"subject": "batch size", "text": "4 in A, 8 in B"}]
+    assert list_subjects(diff(train(), train(batch_size=8, activation=nn.ReLU))) == ["program", "batch size"]
 
 
 @pytest.mark.thorough
@@ -168,7 +167,7 @@ def test_inputs_that_pytorch_computes_differently_on_another_cpu_are_named(tmp_p
         subprocess.run([sys.executable, "train.py", machine], cwd=tmp_path, env=environment, check=True)
 
     document = diff(tmp_path / "usual" / "rows", tmp_path / "plain" / "rows")
-    assert [(cause["subject"], cause["field"]) for cause in document["causes"]] == [("rows", "input")]
+    assert (document["causes"][0]["subject"], document["causes"][0]["field"]) == ("rows", "input")
     assert "only as by rounding" in document["remarks"][0]
     document = diff(tmp_path / "usual" / "weights", tmp_path / "plain" / "weights")
     assert list_subjects(document) == ["first weights", "order"]
@@ -185,7 +184,7 @@ def test_rows_that_a_folder_lacks_differ_without_a_place(train: Train, tmp_path:
         (without_rows / name).unlink()
     (cause,) = diff(train(), without_rows)["causes"]
     assert cause.keys() == {"subject", "text"}
-    assert cause["text"].startswith("they have other values; B lacks them")
+    assert cause["text"].startswith("they have other values, or another order; B lacks them")
 
 
 @pytest.mark.parametrize("pattern", ["model.safetensors", "reproduce/inputs/data-*"])

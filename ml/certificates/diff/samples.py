@@ -1,0 +1,67 @@
+"""The user's samples in a training's rows. Those of a recording also have what depends on their batch."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from hashlib import blake2b
+from itertools import pairwise
+from typing import NamedTuple
+
+import numpy as np
+
+from solvent.ml.training.job import epoch_order
+from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.updates import RECORDED_ORDER
+from solvent.runtime.vm.job import DataSource
+
+TOKENS, LABELS, POSITIONS = "input_ids", "labels", "position_ids"
+OF_THE_BATCH = "num_items_in_batch"
+IGNORED = -100
+"""The label of a token, or of a row that only fills a batch, which the loss leaves out."""
+
+
+class Sample(NamedTuple):
+    """The ``digest`` of a sample, and the number of the ``row`` that has it."""
+
+    digest: bytes
+    row: int
+
+
+def list_order(data: DataSource) -> np.ndarray:
+    """Return the rows as they are numbered. Those of a recording count in the order in which its batches have them."""
+    return epoch_order(data, 0) if data.order_seed == RECORDED_ORDER else np.arange(data.sample_count)
+
+
+def is_packed(data: DataSource) -> bool:
+    """Return whether each batch is one row with several sequences."""
+    names = {field.name for field in data.fields}
+    return data.order_seed == RECORDED_ORDER and data.batch_size == 1 and {TOKENS, LABELS, POSITIONS} <= names
+
+
+def list_samples(data: DataSource, rows: Tensors) -> list[Sample]:
+    """Return the samples in the order of their rows."""
+    is_recorded = data.order_seed == RECORDED_ORDER
+    names = sorted(name for name in rows if not is_recorded or name != OF_THE_BATCH)
+    samples = []
+    for number, index in enumerate(list_order(data)):
+        row = {name: rows[name][index] for name in names}
+        if is_recorded and LABELS in row and (row[LABELS] == IGNORED).all():
+            continue
+        pieces = _split_packed(row) if is_packed(data) else [list(row.values())]
+        samples += [Sample(_digest(arrays), number) for arrays in pieces]
+    return samples
+
+
+def _split_packed(row: Tensors) -> Iterator[list[np.ndarray]]:
+    """Yield the fields of each sequence in a row. What fills the row has no labels."""
+    positions = row[POSITIONS]
+    if positions.ndim != 1 or any(array.shape != positions.shape for array in row.values()):
+        yield list(row.values())
+        return
+    for start, end in pairwise(sorted({0, *np.flatnonzero(positions == 0).tolist(), len(positions)})):
+        if (row[LABELS][start:end] != IGNORED).any():
+            yield [array[start:end] for array in row.values()]
+
+
+def _digest(arrays: Sequence[np.ndarray]) -> bytes:
+    return blake2b(b"".join(array.tobytes() for array in arrays), digest_size=16).digest()
