@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
 from pathlib import Path
 
 from solvent.certificates.statement import SCALARS_FILE
@@ -14,7 +15,7 @@ from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.pallets.tasks.footprints import LAUNCH_BYTES
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import CheckedProgram
-from solvent.runtime.vm.schedule import prefers_recomputation, require_schedule
+from solvent.runtime.vm.schedule import find_read_only, prefers_recomputation, require_schedule
 
 INDEX_BYTES = 8
 """The size of a sample's number in a batch."""
@@ -41,6 +42,15 @@ def measure_memory(program: CheckedProgram, state_copies: int) -> int:
     # Each metric is a copy, even if all of them name one value.
     metrics = sum(program.values[metric.value].bytes for metric in program.program.metrics)
     return _measure_executor(program) + state_copies * changing + batch + INDEX_BYTES * count_rows(program) + metrics
+
+
+def measure_lent(program: CheckedProgram, computed: Container[str]) -> int:
+    """Return the bytes of `measure_memory` that stay in their files: the tensors that a program only reads.
+
+    :param computed: The tensors that an earlier program has computed, and so are in no file.
+    """
+    read_only = set(find_read_only(program))
+    return sum(kind.bytes for name, value, kind in program.start_state if value in read_only and name not in computed)
 
 
 def _measure_executor(program: CheckedProgram) -> int:

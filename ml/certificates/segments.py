@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass
 
 from solvent.certificates.evidence import InvalidCertificate, count, show_hash
@@ -11,13 +11,14 @@ from solvent.certificates.records import Certified, SettledTask, list_programs
 from solvent.certificates.validation import validate_programs
 from solvent.machine.resources import available_memory
 from solvent.machine.sizes import format_size
-from solvent.ml.certificates.program_costs import count_rows, measure_memory
+from solvent.ml.certificates.program_costs import count_rows, measure_lent, measure_memory
 from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import Inputs, StepRunner, keep_unchanged
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.weights.start_weights import find_taken
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -27,6 +28,8 @@ from solvent.runtime.vm.job import Job
 
 STATE_COPIES = 3
 """The states that a replay holds besides the executor's: the first one, and a segment's start and end."""
+IS_BROWSER = sys.platform == "emscripten"
+"""A browser maps a file by copying it into memory."""
 StepListener = Callable[[Tensors], object]
 """Takes the metrics of a step that has run."""
 
@@ -70,6 +73,7 @@ class Work:
     """What a replay takes: ``operations`` are scalar ones, and ``memory`` is the peak in bytes.
 
     Steps and ``samples``, which count once for each batch that has them, take time even without any operation.
+    The ``mapped`` bytes of frozen weights take no memory of their own, but are read from disk if they do not fit.
     """
 
     segments: int = 0
@@ -77,6 +81,7 @@ class Work:
     operations: int = 0
     memory: int = 0
     samples: int = 0
+    mapped: int = 0
 
     def __add__(self, later: Work) -> Work:
         return Work(
@@ -85,14 +90,16 @@ class Work:
             self.operations + later.operations,
             max(self.memory, later.memory),
             self.samples + later.samples,
+            max(self.mapped, later.mapped),
         )
 
     def __str__(self) -> str:
         gflop = self.operations / 1e9
         amount = f"{gflop:,.1f}" if gflop >= 0.1 else "under 0.1"
+        mapped = f", plus {format_size(self.mapped)} mapped from disk" if self.mapped > self.memory else ""
         return (
             f"{count(self.segments, 'segment')}: {count(self.steps, 'program run')} on "
-            f"{count(self.samples, 'sample')}, {amount} GFLOP, and about {format_size(self.memory)} of memory"
+            f"{count(self.samples, 'sample')}, {amount} GFLOP, and about {format_size(self.memory)} of memory{mapped}"
         )
 
 
@@ -120,26 +127,31 @@ def measure_work(replays: Sequence[TaskReplay], kept_states: int = 0) -> Work:
     roots = {root for replay in replays for root in list_programs(replay.task.spec)}
     with stage("checking", len(roots), "programs") as advance:
         validate_programs(replays[0].certified, [replay.task for replay in replays], on_checked=advance)
+    computed: set[str] = set()
     with stage("planning", len(replays), "tasks") as advance:
         for done, replay in enumerate(replays, 1):
             for segments in _group_by_program(replay):
                 root = replay.get_program_root(segments[0])
                 if root not in runs:
-                    runs[root] = _measure_run(replay.get_program(segments[0]), kept_states)
+                    program = replay.get_program(segments[0])
+                    runs[root] = _measure_run(program, kept_states, computed)
+                    if 0 in segments:
+                        computed |= {name for name, _, _ in program.state} - find_taken(program)
                 run = runs[root]
                 steps = 1 if 0 in segments else replay.training_steps
-                work += Work(len(segments), steps, steps * run.operations, run.memory, steps * run.samples)
+                work += Work(len(segments), steps, steps * run.operations, run.memory, steps * run.samples, run.mapped)
             advance(done)
     available = available_memory()
     if work.memory > available:
-        where = "in a browser, so run `solvent verify` instead" if sys.platform == "emscripten" else "on this machine"
+        where = "in a browser, so run `solvent verify` instead" if IS_BROWSER else "on this machine"
         raise CannotReplay(f"it takes {work}, but only {format_size(available)} is available {where}")
     return work
 
 
-def _measure_run(program: CheckedProgram, kept_states: int) -> Work:
-    memory = measure_memory(program, STATE_COPIES + kept_states)
-    return Work(steps=1, operations=program.gas, memory=memory, samples=count_rows(program))
+def _measure_run(program: CheckedProgram, kept_states: int, computed: Container[str]) -> Work:
+    mapped = 0 if IS_BROWSER else measure_lent(program, computed)
+    memory = measure_memory(program, STATE_COPIES + kept_states) - mapped
+    return Work(steps=1, operations=program.gas, memory=memory, samples=count_rows(program), mapped=mapped)
 
 
 def _group_by_program(replay: TaskReplay) -> Iterable[range]:

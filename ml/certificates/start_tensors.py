@@ -21,9 +21,10 @@ from solvent.certificates.weights import MODEL_PREFIX, Leaf
 from solvent.ml.certificates.folder_tensors import read_leaves
 from solvent.ml.certificates.reader_base import download, list_cached, list_named_bases, list_weights
 from solvent.ml.certificates.reader_inputs import Options, TaskOutcome
-from solvent.ml.certificates.segments import CannotReplay
+from solvent.ml.certificates.segments import IS_BROWSER, CannotReplay
 from solvent.ml.progress import stage
 from solvent.ml.training.hashing import hash_tensors, note_root
+from solvent.ml.training.large_arrays import keep_on_disk
 from solvent.ml.training.saved_models.input_files import read_start_leaves, read_start_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, dtype_name
 from solvent.ml.training.weights.base_files import TensorIdentity, find_tensors
@@ -159,9 +160,9 @@ class TensorFinder:
             wanted = [TensorIdentity.of(name, *leaf) for name, leaf in self._list_missing(leaves).items()]
             try:
                 refuse_pointer(file, file.name)
-                found = {
-                    Leaf(dtype_name(array), array.shape, root): array for root, array in find_tensors(file, wanted)
-                }
+                matches = find_tensors(file, wanted)
+                arrays = dict(matches) if IS_BROWSER else keep_on_disk(matches)  # a cast tensor is in no file
+                found = {Leaf(dtype_name(array), array.shape, root): array for root, array in arrays.items()}
             except NotChecked as error:
                 errors.append(str(error))
             except (ArtifactError, OSError) as error:

@@ -252,8 +252,9 @@ class _PlacedProgram:
         try:
             self.machine = backend.open(placement, types or checked.values)
         except MemoryError:
+            private = placement.size - placement.read_only
             raise ExecutorError(
-                f"a step needs {placement.size:,} bytes, more than this machine has free; use a smaller batch or model"
+                f"a step needs {private:,} bytes, more than this machine has free; use a smaller batch or model"
             ) from None
         inputs = list(enumerate(checked.program.inputs))
         self.batch = {source.name: value for value, source in inputs if source.kind == "batch"}

@@ -581,9 +581,19 @@ class Bundle:
         return float(np.mean([loss for loss in losses if not np.isnan(loss)] or losses, dtype=np.float64))
 
     def blank_state(self) -> Tensors:
-        """Return a state of zeros, to test whether the model can be scored, which does not depend on its weights."""
-        layout = check_bytes(self.record.train).state
-        return {name: np.zeros(kind.shape, DTYPES[kind.dtype]) for name, _, kind in layout}
+        """Return a state of zeros, to test whether the model can be scored, which does not depend on its weights.
+
+        Its frozen tensors are read-only, and share their memory.
+        """
+        program = check_bytes(self.record.train)
+        frozen = find_untouched(program)
+        zeros = np.zeros(max((kind.bytes for name, _, kind in program.state if name in frozen), default=0), np.uint8)
+        zeros.flags.writeable = False
+        state = {}
+        for name, _, kind in program.state:
+            dtype = DTYPES[kind.dtype]
+            state[name] = np.ndarray(kind.shape, dtype, zeros) if name in frozen else np.zeros(kind.shape, dtype)
+        return state
 
     def _test_fields(self) -> Tensors:
         record = self.record

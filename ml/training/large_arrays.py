@@ -5,12 +5,14 @@ from __future__ import annotations
 import mmap
 import tempfile
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack
 from typing import Any
 
 import numpy as np
 
 from solvent.runtime.commitments import element_count
+from solvent.runtime.vm.schedule import ALIGNMENT
 
 LARGE = 256 * 1024 * 1024
 """The size in bytes from which an array is backed by a file."""
@@ -89,3 +91,27 @@ class GrowingArray:
         if not self._file.tell():
             return np.empty(0, self.dtype)
         return np.frombuffer(mmap.mmap(self._file.fileno(), 0, access=mmap.ACCESS_READ), self.dtype)
+
+
+def keep_on_disk(arrays: Iterable[tuple[bytes, np.ndarray]]) -> dict[bytes, np.ndarray]:
+    """Return equal arrays that the executor can read from a file. Only one at a time is in memory.
+
+    Those that are not mapped, or not aligned, move into one temporary file.
+    """
+    kept: dict[bytes, np.ndarray] = {}
+    moved = {}
+    end = 0
+    with ExitStack() as stack:
+        file = None
+        for key, array in arrays:
+            if find_read_only_mapping(array) is not None and array.flags.aligned:
+                kept[key] = array
+                continue
+            file = file or stack.enter_context(GrowingArray(np.dtype(np.uint8)))
+            moved[key] = slice(end, end + array.nbytes), array.dtype, array.shape
+            padding = -array.nbytes % ALIGNMENT
+            file.append(array.reshape(-1).view(np.uint8))
+            file.append(np.zeros(padding, np.uint8))
+            end += array.nbytes + padding
+        content = file.whole() if file else np.empty(0, np.uint8)
+    return kept | {key: content[span].view(dtype).reshape(shape) for key, (span, dtype, shape) in moved.items()}

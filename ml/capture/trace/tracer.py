@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 from torch._functorch._aot_autograd.functional_utils import from_fun, has_data_mutation, to_fun
@@ -231,7 +232,9 @@ def _arguments(
     """Return the tensors' names in order, which are trained, and examples of a traced function's arguments."""
     names = sorted(tensors)
     flags = [name in trained for name in names]
-    examples = [_example(tensors[name]).requires_grad_(flag) for name, flag in zip(names, flags, strict=True)]
+    sizes = (tensor.numel() * TORCH_DTYPES[STATE_DTYPES[tensor.dtype]].itemsize for tensor in tensors.values())
+    room = np.empty(max(sizes, default=0), np.uint8)
+    examples = [_example(tensors[name], room).requires_grad_(flag) for name, flag in zip(names, flags, strict=True)]
     return names, flags, examples + [torch.zeros(spec.shape, dtype=TORCH_DTYPES[spec.dtype]) for spec in batch]
 
 
@@ -246,12 +249,18 @@ def _flatten(function: Callable[..., list[Tensor]], tensors: Mapping[str, Tensor
     return flat
 
 
-def _example(tensor: Tensor) -> Tensor:
-    """Return a tensor of the type that the state holds. The trace reads no values, so it takes no memory."""
+def _example(tensor: Tensor, room: np.ndarray) -> Tensor:
+    """Return a tensor of the type that the state holds.
+
+    The trace reads no values. So each example has a storage of its own, but all are in the same ``room``: even memory
+    that is never written counts against a process's limit.
+    """
+    dtype = TORCH_DTYPES[STATE_DTYPES[tensor.dtype]]
     if tensor.layout != torch.strided:
-        return tensor.detach().to(TORCH_DTYPES[STATE_DTYPES[tensor.dtype]], copy=True)
-    strides = torch.empty_strided(tensor.shape, tensor.stride(), device="meta")
-    return torch.empty_like(strides, dtype=TORCH_DTYPES[STATE_DTYPES[tensor.dtype]], device="cpu")
+        return tensor.detach().to(dtype, copy=True)
+    dense = torch.empty_like(torch.empty_strided(tensor.shape, tensor.stride(), device="meta"))
+    storage = torch.from_numpy(room[: tensor.numel() * dtype.itemsize]).untyped_storage()
+    return torch.empty(0, dtype=dtype, device="cpu").set_(storage, 0, dense.shape, dense.stride())
 
 
 def _trace(
