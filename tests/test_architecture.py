@@ -83,6 +83,8 @@ HOMES: dict[str, set[str]] = {
         "ml/training/weights/hub_cache.py",
         "ml/submitter/inputs/base_models.py",
     },
+    "IPython": {"ml/certificates/scripts/cells.py"},
+    "matplotlib": {"ml/certificates/scripts/process.py"},
     "PIL": {"ml/samples/images.py"},
     "transformers": {
         "ml/capture/frontends/trainers/libraries/hugging_face.py",

@@ -9,6 +9,7 @@ from solvent.certificates.findings import Findings
 from solvent.certificates.scores import STATEMENT_PATH
 from solvent.certificates.standings import RETRIES
 from solvent.certificates.statement import CARD_FILE
+from solvent.terminal import CONTINUATION
 
 UNWITNESSED = (
     "A replay shows only the computation. What was trained or scored stays the publisher's word until --task "
@@ -52,7 +53,11 @@ def format_claims(claims: Sequence[Claim]) -> list[str]:
 
 def format_list(title: str, sentences: Sequence[str]) -> list[str]:
     """Return a list under a heading; nothing if it is empty."""
-    return ["", f"{title}:", *(f"  - {sentence}" for sentence in sentences)] if sentences else []
+    lines = []
+    for sentence in sentences:
+        first, *later = sentence.split("\n")  # as in a traceback
+        lines += [f"  - {first}", *(f"  {CONTINUATION}{line}" for line in later)]
+    return ["", f"{title}:", *lines] if lines else []
 
 
 def name_subject(claim: Claim) -> str:

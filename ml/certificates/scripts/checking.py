@@ -28,6 +28,7 @@ from solvent.ml.certificates.scripts.process import StopScript, run_script
 from solvent.ml.certificates.scripts.scores import ScoreMatcher
 from solvent.ml.certificates.scripts.syntax import Syntax
 from solvent.ml.certificates.scripts.trainings import Attempt, TrainingMatcher, list_trainings
+from solvent.ml.certificates.scripts.working_folder import build_working_folder
 from solvent.ml.samples.recording import seeded
 from solvent.ml.submitter.evaluate_call.results import Evaluation
 from solvent.ml.training.bundle import Bundle
@@ -142,6 +143,7 @@ class _Run(StandIn):
         self._path = options.source.absolute()
         self._verified = verified
         self._arguments = options.arguments
+        self._scratch = scratch
         self._last_call = last_call
         self._watch = FolderWatch(verified.folder)
         self._error: Exception | None = None
@@ -155,7 +157,14 @@ class _Run(StandIn):
 
     def run(self) -> str:
         """Run the script. Return why it could not be followed, if so. Raises `InvalidCertificate`."""
-        failure = run_script(self._path, self._arguments, self, find_threads(self._verified))
+        if self.syntax.unreadable:
+            return self.syntax.unreadable
+        notebook = self.syntax.notebook
+        if notebook:
+            directory = self._path.parent  # as in Jupyter
+        else:
+            directory = build_working_folder(self._path, self._arguments, self._verified.folder, self._scratch)
+        failure = run_script(notebook or self._path, self._arguments, directory, self, find_threads(self._verified))
         self._watch.validate()
         if isinstance(self._error, InvalidCertificate):
             raise self._error

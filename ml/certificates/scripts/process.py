@@ -8,8 +8,10 @@ import secrets
 import signal
 import sys
 import threading
+import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, chdir, contextmanager, redirect_stdout
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -19,8 +21,9 @@ from solvent.development import URL_VARIABLE
 from solvent.interception import NO_NODE, Intercepted, StandIn, standing_in
 from solvent.ml.capture.host.source_lines import describe_error
 from solvent.ml.capture.host.threads import using_threads
-from solvent.ml.certificates.scripts.notebooks import Notebook, is_notebook
-from solvent.ml.patching import assigning
+from solvent.ml.certificates.scripts.notebooks import Notebook
+from solvent.ml.certificates.scripts.working_folder import anchor_arguments
+from solvent.ml.patching import assigning, do_nothing
 from solvent.ml.samples.recording import seeded
 from solvent.text_files import UnreadableFile
 
@@ -32,13 +35,18 @@ class StopScript(BaseException):
     """Ends a script from within a call. Its own ``except Exception`` does not catch this."""
 
 
-def run_script(path: Path, arguments: Sequence[str], stand_in: StandIn, threads: int | None) -> str:
-    """Run a script or a notebook until it ends or is stopped. Return how it failed; empty if it did not."""
+def run_script(
+    script: Path | Notebook, arguments: Sequence[str], directory: Path, stand_in: StandIn, threads: int | None
+) -> str:
+    """Run a script in a ``directory`` until it ends or is stopped. Return how it failed; empty if it did not."""
+    path = script.path if isinstance(script, Notebook) else script
+    if directory != Path.cwd():
+        arguments = anchor_arguments(arguments)
     try:
         with _keeping_interrupts(), _as_own_process(path, arguments), using_threads(threads), standing_in(stand_in):
-            if is_notebook(path):
-                os.chdir(path.parent)  # as Jupyter does
-                Notebook.read(path).run()
+            os.chdir(directory)
+            if isinstance(script, Notebook):
+                script.run()
             else:
                 runpy.run_path(str(path), run_name="__main__")
     except StopScript:
@@ -48,8 +56,11 @@ def run_script(path: Path, arguments: Sequence[str], stand_in: StandIn, threads:
     except SystemExit as error:  # it must not pass for the command's own exit code
         return f"it exited with {error.code!r}. Its arguments go after --" if error.code else ""
     except Exception as error:
-        advice = "" if arguments or is_notebook(path) else " (any arguments for it go after --)"
-        return f"it raised an error{advice}:\n{describe_error(error, path)}"
+        traceback = describe_error(error, path)
+        if isinstance(script, Notebook):
+            skipped = script.describe_skipped()
+            return f"it raised an error{f'. {skipped}' if skipped else ''}:\n{script.locate_frames(traceback)}"
+        return f"it raised an error{'' if arguments else ' (any arguments for it go after --)'}:\n{traceback}"
     return ""
 
 
@@ -65,9 +76,23 @@ def _as_own_process(path: Path, arguments: Sequence[str]) -> Iterator[None]:
         stack.callback(_restore_environment, dict(os.environ))
         os.environ[URL_VARIABLE] = NO_NODE
         stack.enter_context(_printing_to_stderr())
+        if find_spec("matplotlib"):
+            stack.enter_context(_without_plot_windows())
         stack.enter_context(seeded(2**62 + secrets.randbits(62)))  # a seed of this size counts as none
         stack.enter_context(torch.enable_grad())
         stack.callback(torch.set_default_dtype, torch.get_default_dtype())
+        yield
+
+
+@contextmanager
+def _without_plot_windows() -> Iterator[None]:
+    """Have Matplotlib draw only into files, whichever backend a script chooses. A window would block it."""
+    os.environ["MPLBACKEND"] = "agg"
+    import matplotlib
+
+    with matplotlib.rc_context(), assigning(matplotlib, use=do_nothing), warnings.catch_warnings():
+        warnings.filterwarnings("ignore", ".* is non-interactive")
+        matplotlib.rcParams["backend"] = "agg"
         yield
 
 

@@ -29,12 +29,15 @@ class Syntax:
         self._path = path.resolve()
         tree = ast.Module([], [])
         self.notebook: Notebook | None = None
+        self.unreadable = ""
+        """Why a notebook could not be read."""
         self._is_notebook = is_notebook(path)
         if self._is_notebook:
-            with suppress(UnreadableFile, SyntaxError, ValueError):  # running it reports that
+            try:
                 self.notebook = Notebook.read(path)
-                for source in self.notebook.list_sources():
-                    tree.body += ast.parse(source).body
+                tree.body += self.notebook.list_statements()
+            except UnreadableFile as error:
+                self.unreadable = str(error)
         elif path.suffix not in (".pt2", ".onnx"):
             with suppress(SyntaxError, ValueError, OSError):  # reading it as a task file reports that
                 tree = ast.parse(path.read_bytes())

@@ -90,3 +90,27 @@ def test_a_local_script_confirms_a_chains_folder_without_its_hash(
         publish(notebook, ON_CHAIN)
     document = check(LOCAL, "--replay", "all")
     assert (document["ok"], set(list_standings(document).values())) == (True, {"checked"}), document
+
+
+def test_a_published_script_finds_its_files_and_saves_nothing_beside_them() -> None:
+    reading = "from numpy import loadtxt\nrows = int(loadtxt('data/size.txt') * loadtxt('private.txt'))\n"
+    saving = "torch.save(model.state_dict(), 'first.pt')\nsolvent.train("
+    Path("data").mkdir()
+    Path("data/size.txt").write_text("16")
+    Path("private.txt").write_text("2")
+    run(reading + LOCAL.replace("32", "rows").replace("solvent.train(", saving))
+    Path("first.pt").unlink()
+    published = FOLDER / "reproduce"
+    published.mkdir(exist_ok=True)
+    Path("data").rename(published / "data")
+    options = ("--threads", 1, "--replay", "all", "--task")
+    assert "data/size.txt not found" in run_verify(FOLDER, *options, SCRIPT).output
+
+    script = SCRIPT.rename(published / SCRIPT)
+    assert read_verdict(FOLDER, *options, script)["ok"]
+    assert not (published / "first.pt").exists()
+
+    (published / "data/size.txt").unlink()
+    output = run_verify(FOLDER, *options, script).output
+    assert f'    |   File "{script.absolute()}", line 2, in <module>' in output.splitlines()
+    assert r"\n" not in output
