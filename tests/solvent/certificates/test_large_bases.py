@@ -10,9 +10,12 @@ import numpy as np
 import pytest
 
 from solvent.formats.half_precision import join_name
+from solvent.ml.certificates import segments
 from solvent.ml.exact.halves import narrow_floats
 from solvent.ml.training.large_arrays import find_read_only_mapping, keep_on_disk
 from solvent.ml.training.tensor_files import map_file, write_model, write_tensors
+from solvent.runtime.vm.check import PROGRAM_VERSION, check_program
+from solvent.runtime.vm.program import Input, Named, Node, Program
 
 WIDTH, LAYERS = 4096, 20
 BASE_BYTES = 2 * WIDTH * WIDTH * LAYERS
@@ -99,3 +102,15 @@ def test_a_tensor_that_is_in_no_file_moves_into_one(tmp_path: Path) -> None:
         np.testing.assert_array_equal(kept[key], array, strict=True)
         assert find_read_only_mapping(kept[key]) is not None
         assert kept[key].flags.aligned
+
+
+def test_frozen_weights_count_only_in_a_browser_or_if_they_were_computed(monkeypatch: pytest.MonkeyPatch) -> None:
+    inputs = (Input("state", "frozen", "f32", (2**12, 2**12)), Input("state", "w", "f32", (4,)))
+    state = (Named("frozen", 0), Named("w", 2))
+    program = check_program(Program(PROGRAM_VERSION, inputs, (Node("neg", (), (1,)),), state, ()))
+    size = program.values[0].bytes
+    work = segments._measure_run(program, 0, computed=())
+    assert (work.mapped, work.memory < 1_000) == (size, True)
+    assert segments._measure_run(program, 0, computed={"frozen"}).memory == work.memory + size
+    monkeypatch.setattr(segments, "IS_BROWSER", True)
+    assert segments._measure_run(program, 0, computed=()).memory == work.memory + size
