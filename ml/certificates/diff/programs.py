@@ -61,9 +61,9 @@ def _compare_optimizers(report: Report, a: Settings, b: Settings) -> None:
         return
     values: dict[str, dict[str, tuple[float | None, ...]]] = defaultdict(dict)
     for name in sorted(set(a.trained) & set(b.trained)):
-        own = a.by_parameter[name], b.by_parameter[name]
-        for setting in own[0] | own[1]:
-            values[setting][name] = tuple(one.get(setting, DEFAULTS.get(setting)) for one in own)
+        options = a.by_parameter[name], b.by_parameter[name]
+        for setting in options[0] | options[1]:
+            values[setting][name] = tuple(one.get(setting, DEFAULTS.get(setting)) for one in options)
     is_scheduled = any(MOMENTUM in columns for one in (a, b) for columns in one.columns.values())
     for setting, pairs in sorted(values.items()):
         # The schedule has the other of the two values.

@@ -18,7 +18,8 @@ from solvent.ml.certificates.diff.trainings import Training
 from solvent.ml.training.updates import ENDS, RECORDED, SCALE, WEIGHT
 
 LEARNING_RATES = "learning rates"
-PLAIN_RATES = ("SGD", "RMSprop", "centered RMSprop", "Adadelta", "Adagrad", "Lion")
+WITH_MOMENTUM = ("SGD", "RMSprop", "centered RMSprop")
+PLAIN_RATES = (*WITH_MOMENTUM, "Adadelta", "Adagrad", "Lion")
 """The optimizers whose column ``lr`` is the learning rate itself. That of others has a bias correction."""
 ROUNDING = 2.0**-22
 """The relative error of a value that is computed back from a few f32 numbers."""
@@ -83,7 +84,8 @@ class _Group:
     def momenta(self) -> np.ndarray | None:
         """The momentum or beta1 at each update."""
         if MOMENTUM in self.columns:
-            return self.columns[MOMENTUM] if self._settings.optimizer in PLAIN_RATES[:3] else 1 - self.columns[MOMENTUM]
+            column: np.ndarray = self.columns[MOMENTUM]
+            return column if self._settings.optimizer in WITH_MOMENTUM else 1 - column
         fixed = self.options.get(BETA1, self.options.get("momentum"))
         return None if fixed is None else np.full(self._updates, fixed)
 

@@ -86,7 +86,7 @@ class Training:
     @cached_property
     def settings(self) -> Settings | None:
         """What that program shows of its user's choices."""
-        return self.program and Settings(self.program)
+        return None if self.program is None else Settings(self.program)
 
     @cached_property
     def init(self) -> CheckedProgram | None:

@@ -38,7 +38,7 @@ class Shell:
         self.user_ns = namespace
         self.config: dict[str, Any] = {}
 
-    def getoutput(self, *_: Any, **__: Any) -> list[str]:
+    def getoutput(self, *_: Any, **__: Any) -> Any:
         """Stand in for ``lines = !command``."""
         return SList()
 
@@ -75,7 +75,7 @@ class Cell:
         return cls(lines, {index: typed[index].strip() for index in indices if index < len(typed)}, automagic)
 
 
-class _Transformer(TransformerManager):
+class _Transformer(TransformerManager):  # type: ignore[misc]
     """IPython's transformer, except that it leaves ``%time``'s Python in place and keeps the numbers of lines."""
 
     def do_one_token_transform(self, lines: list[str]) -> tuple[bool, list[str]]:
