@@ -200,8 +200,11 @@ def test_a_certified_folder_verifies_unless_a_weight_has_changed(file: Path, tmp
 @pytest.mark.thorough(except_cases=["0.6.0/certified.tar.xz"])
 @each("certified.tar.xz")
 def test_a_certified_training_replays_from_its_notebook(file: Path, tmp_path: Path) -> None:
-    report = verify(file, unpack(file, tmp_path), "--task", upgrade_notebook(file, tmp_path), "--replay", "all")
+    checks = ("--task", upgrade_notebook(file, tmp_path), "--replay", "all", "--accept", "other-training")
+    report = verify(file, unpack(file, tmp_path), *checks)
     assert report["verdict"] == "verified", report["unconfirmed"]
+    has_random_seed = file.parent.name in ("0.4.0", "0.5.0", "0.6.0")  # their tasks ignored a script's seed
+    assert report["accepted"] == (["other-training"] if has_random_seed else [])
     checked = [claim["subject"] for claim in report["claims"] if claim["standing"] == "checked"]
     assert checked == ["training", "computation"]
 
