@@ -49,7 +49,7 @@ from solvent.ml.submitter.evaluate_call.stages import open_folder, run_evaluatio
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.local.terms import read_device
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
-from solvent.ml.submitter.tasks.publication import with_consent
+from solvent.ml.submitter.tasks.publication import require_consent_unless_resumable, with_consent
 from solvent.ml.submitter.train import _connected
 from solvent.ml.turns import taking_turn
 from solvent.terminal import print_line
@@ -237,6 +237,9 @@ class SolventLM(HFLM):  # type: ignore[misc]
         return list(HFLM.generate_until(stand_in, requests, disable_tqdm=True))
 
     def _generate(self, prompts: Collection[Prompt]) -> Texts:
+        if not self._local_device and not get_stand_in():  # drafting takes long
+            with _connected(self._account) as (_, client):
+                require_consent_unless_resumable(client, self._request)
         return generate_texts(self.model, prompts, _parse_batch_size(self._draft_batch_size), self._find_refuted)
 
     def _find_refuted(self, texts: Collection[Text]) -> set[Text]:

@@ -30,7 +30,9 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import CheckedProgram
 
 MAX_INDICES = 4
-"""So few integers are taken for indices or a shape, as in ``x[:, [0, 2]]``."""
+"""So few integers are taken for indices or a shape, as in ``x[:, [0, 2]]``. Each image of a batch repeats its shape."""
+RANGE_TOLERANCE = 1e-3
+"""How much rounding may change the step of a range of floats."""
 REMEDY = (
     "Make it a buffer, as in model.register_buffer('values', tensor), and let the loss or the model read model.values"
 )
@@ -132,9 +134,16 @@ def _list_constants(train: CheckedProgram) -> Iterator[np.ndarray]:
             lists[value] = np.concatenate([lists[piece] for piece in node.inputs])
         else:
             read_whole.update(node.inputs)
-    for value in sorted(lists.keys() & read_whole):
-        constant = lists[value]
-        is_index = constant.dtype == np.int64 and constant.size <= MAX_INDICES
-        is_levels = any(np.array_equal(constant, np.float32(levels)) for levels in LEVELS.values())
-        if len(np.unique(constant)) > 1 and not is_index and not is_levels:
-            yield constant
+    yield from filter(could_be_data, (lists[value] for value in sorted(lists.keys() & read_whole)))
+
+
+def could_be_data(constant: np.ndarray) -> bool:
+    """Return whether a flat tensor is more than one number, a range, a few repeated integers, or the 4-bit levels."""
+    periods = range(1, MAX_INDICES + 1) if constant.dtype.kind == "i" else [1]
+    if any(np.array_equal(constant[period:], constant[:-period]) for period in periods):
+        return False
+    if any(np.array_equal(constant, np.array(levels, np.float32)) for levels in LEVELS.values()):
+        return False
+    with np.errstate(invalid="ignore"):  # a mask has infinite values
+        steps = np.diff(constant)
+        return constant.size < 3 or not np.allclose(steps, steps[0], rtol=RANGE_TOLERANCE, atol=0)

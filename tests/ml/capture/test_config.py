@@ -32,7 +32,7 @@ def of_objects(**settings: Any) -> TrainingConfig:
 def test_a_file_and_its_objects_compile_to_the_same_task(tmp_path: Path) -> None:
     config = from_task_file(TASK, pytest.fail, constants={"CLIP_NORM": 0.5, "QUICK_GELU": False})
     assert compile_task(config, tmp_path / "file").record == (
-        compile_task(of_objects(epochs=3, clip_norm=0.5), tmp_path / "objects").record
+        compile_task(of_objects(epochs=3, clip_norm=0.5, reinitialize=True), tmp_path / "objects").record
     )
 
 

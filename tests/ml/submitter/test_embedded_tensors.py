@@ -18,6 +18,7 @@ import solvent
 from solvent.cli.root import solvent as command
 from solvent.ml.submitter import Request
 from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.inputs.embedded_tensors import could_be_data
 from solvent.ml.submitter.train_call.user_objects import digest_weights
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
@@ -77,6 +78,22 @@ def list_bits(*tensors: Tensor) -> set[int]:
 def list_public_numbers(notebook: Notebook) -> set[int]:
     programs = [decode_program(program) for _, program in notebook.client.items(tasks.PROGRAMS)]
     return {number for program in programs for node in program.nodes for number in node.attributes}
+
+
+@pytest.mark.parametrize(
+    ("numbers", "expected"),
+    [
+        ([0.7, 2.9], True),
+        ([0.485, 0.456, 0.406], True),
+        ([101, 7592, 2088, 999, 102], True),
+        ([0.3, 0.3], False),
+        ([3, 0, 2, 1], False),
+        ([1, 4, 6] * 3, False),  # the sizes of Qwen's images
+        (torch.arange(1 / 27, 1, 1 / 27).tolist(), False),  # the borders of SmolVLM's patches
+    ],
+)
+def test_only_a_tensor_without_a_pattern_could_be_data(numbers: list[float], expected: bool) -> None:
+    assert could_be_data(torch.tensor(numbers).numpy()) == expected
 
 
 def test_small_weights_and_buffers_of_a_private_task_travel_encrypted(notebook: Notebook) -> None:
