@@ -42,6 +42,7 @@ from solvent.ml.generation.confirming import Texts, generate_texts
 from solvent.ml.generation.prompts import Prompt, build_prompt, validate_positions
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.accounting.task_names import TASK_ID
+from solvent.ml.submitter.engine.publication import require_consent_unless_resumable, with_consent
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.evaluate_call.results import order_rows
 from solvent.ml.submitter.evaluate_call.runs import Payment
@@ -49,7 +50,6 @@ from solvent.ml.submitter.evaluate_call.stages import open_folder, run_evaluatio
 from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.local.terms import read_device
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
-from solvent.ml.submitter.tasks.publication import require_consent_unless_resumable, with_consent
 from solvent.ml.submitter.train import _connected
 from solvent.ml.turns import taking_turn
 from solvent.terminal import print_line

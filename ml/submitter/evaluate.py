@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 from solvent.interception import get_stand_in
 from solvent.ml.submitter.acceptance import read_accept
 from solvent.ml.submitter.account import Submitter
+from solvent.ml.submitter.engine.publication import with_consent
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
-from solvent.ml.submitter.tasks.publication import with_consent
 from solvent.ml.submitter.train import _connected, never_silent, without_traceback
 from solvent.ml.torch_version import warn_if_torch_is_untested
 

@@ -57,6 +57,7 @@ from solvent.ml.submitter.engine.dev_admission import wait_for_own_workers
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
 from solvent.ml.submitter.engine.node_space import RoundSizes, has_space_for_round, measure_run, require_node_space
 from solvent.ml.submitter.engine.pay_once import log_new_estimate, submit_jobs
+from solvent.ml.submitter.engine.publication import require_consent, with_consent
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.engine.settlement import InterimProofs, check_interim_proofs, record_costs, roll_back
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NotMeasurable, PartFailed
@@ -69,7 +70,6 @@ from solvent.ml.submitter.pricing.proxy_fees import read_spendable
 from solvent.ml.submitter.pricing.task_terms import covers_proxies, with_price_limit
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
-from solvent.ml.submitter.tasks.publication import require_consent, with_consent
 from solvent.ml.submitter.tasks.results import PROVEN, Trained, describe_divergence
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import is_url, keep_bundle, kept_bundle, open_compiled

@@ -19,10 +19,10 @@ from solvent.ml.progress import breaking_silence
 from solvent.ml.submitter.acceptance import read_accept
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.engine.cache_limit import holding_weights
+from solvent.ml.submitter.engine.publication import require_consent_unless_resumable, with_consent
 from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, RunBusy
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.run import connect
-from solvent.ml.submitter.tasks.publication import require_consent_unless_resumable, with_consent
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.ml.turns import taking_turn
 from solvent.runtime.errors import SolventError

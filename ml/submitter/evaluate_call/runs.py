@@ -20,6 +20,7 @@ from solvent.formats.evaluation_format import TABLE_PREFIX
 from solvent.keys import account_of
 from solvent.machine.directories import data_path
 from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, list_runs, locked
+from solvent.ml.submitter.engine.publication import require_consent
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.inputs.equivalence import have_same_shapes, have_same_weights
 from solvent.ml.submitter.launch.cost_cap import (
@@ -34,7 +35,6 @@ from solvent.ml.submitter.matching.detection_guarantee import summarize_guarante
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, to_solv
 from solvent.ml.submitter.run import SINGLE, Run, fit_price_limits, require_private_programs
 from solvent.ml.submitter.tasks.private_tasks import describe_readers, resolve_allowlist
-from solvent.ml.submitter.tasks.publication import require_consent
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.confirmation import FULL_ASSURANCE, describe_obstacle
 from solvent.ml.submitter.train_call.reuse.question import PaidTask, build_question

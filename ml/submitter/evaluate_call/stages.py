@@ -33,6 +33,7 @@ from solvent.ml.submitter.acceptance import require_accepted
 from solvent.ml.submitter.accounting.task_names import TASK_ID
 from solvent.ml.submitter.engine.cache_limit import holding_weights
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
+from solvent.ml.submitter.engine.publication import require_consent_unless_resumable
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.evaluate_call.results import Evaluation, read_evaluation
 from solvent.ml.submitter.evaluate_call.runs import (
@@ -54,7 +55,6 @@ from solvent.ml.submitter.local.run import LocalRun, show_digest
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.retry import Waiting, patiently
 from solvent.ml.submitter.run import SINGLE, Run
-from solvent.ml.submitter.tasks.publication import require_consent_unless_resumable
 from solvent.ml.submitter.tasks.results import Trained, fetch_trained
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle

@@ -52,7 +52,7 @@ def upload_embedded(bundle: Bundle, only: Collection[str] | None = None) -> Bund
     if not embedded:
         return bundle
 
-    layout = wide.start_layout | layout_of(embedded)
+    layout = {**wide.start_layout, **layout_of(embedded)}
     uploading = with_format(codec.encode(inherit(init, layout, layout.keys())), read_format(wide.record.init))
     moved = with_init(wide, uploading).with_halves(bundle.halves)
     stored = map_file(bundle.folder / START_FILE)

@@ -8,12 +8,12 @@ from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.ml.submitter.accounting.budget import estimate_demand, estimate_naming_fee, price_demand
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
+from solvent.ml.submitter.engine.publication import require_consent
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.plan import Plan
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run, fit_price_limits, require_private_programs
-from solvent.ml.submitter.tasks.publication import require_consent
 from solvent.runtime.pallets import tasks
 from solvent.runtime.parameters import TOKEN
 

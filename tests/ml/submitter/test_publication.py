@@ -18,9 +18,9 @@ from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.development import is_on_loopback
 from solvent.ml.submitter import Request
+from solvent.ml.submitter.engine import publication
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.tasks import publication
 from tests.scenarios.market import SUBMITTER
 from tests.support.node import running_node
 from tests.support.notebook import Notebook
