@@ -50,7 +50,7 @@ def _advise_on_objections(verified: Verified) -> Iterator[str]:
     if has_rows(verified) and names.keys() & AGAINST_WITNESSES:
         yield "Replay all of it: then you need not trust the chain."
     if names:
-        yield f"To accept that instead, enter {' and '.join(map(quote, names))} under More options."
+        yield f"To accept the doubt, enter {' and '.join(map(quote, names))} under More options."
 
 
 def _explain_error(error: str) -> Cause:
