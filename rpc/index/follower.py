@@ -309,7 +309,9 @@ class Indexes:
     def earned_in_role(self, account: bytes, role: str) -> int | None:
         """Return what an account earned in one role; None if some of its earnings were indexed without their role."""
         prefix = b"R" + account
-        earned = {key.removeprefix(prefix): decode(data, Sums).earned for key, data in self._database.range(prefix)}
+        earned: dict[bytes, int] = {
+            key.removeprefix(prefix): decode(data, Sums).earned for key, data in self._database.range(prefix)
+        }
         return earned.get(role.encode(), 0) if sum(earned.values()) == self.sums(account).earned else None
 
     def takings(self, account: bytes, now: int, days: int) -> Takings:
