@@ -138,9 +138,11 @@ def _list_constants(train: CheckedProgram) -> Iterator[np.ndarray]:
 
 
 def could_be_data(constant: np.ndarray) -> bool:
-    """Return whether a flat tensor is more than one number, a range, a few repeated integers, or the 4-bit levels."""
+    """Return whether a flat tensor is more than a few repeated numbers, a permutation, the 4-bit levels or a range."""
     periods = range(1, MAX_INDICES + 1) if constant.dtype.kind == "i" else [1]
     if any(np.array_equal(constant[period:], constant[:-period]) for period in periods):
+        return False
+    if constant.dtype.kind == "i" and np.array_equal(np.sort(constant), np.arange(constant.size)):
         return False
     if any(np.array_equal(constant, np.array(levels, np.float32)) for levels in LEVELS.values()):
         return False

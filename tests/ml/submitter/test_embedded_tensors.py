@@ -88,6 +88,7 @@ def list_public_numbers(notebook: Notebook) -> set[int]:
         ([101, 7592, 2088, 999, 102], True),
         ([0.3, 0.3], False),
         ([3, 0, 2, 1], False),
+        ([0, 1, 3, 4, 2, 5], False),  # the order of Qwen's windows
         ([1, 4, 6] * 3, False),  # the sizes of Qwen's images
         (torch.arange(1 / 27, 1, 1 / 27).tolist(), False),  # the borders of SmolVLM's patches
     ],
