@@ -368,8 +368,9 @@ def test_a_trainer_is_confirmed_at_the_length_that_it_was_submitted_with(
 ) -> None:
     text = TASKS["adapter"] + "OPTIONS |= {'gradient_accumulation_steps': 2}"
     folder = certify(gallery.notebook, text, tmp_path / "model", steps=3)
-    document = verify(gallery.notebook.site, folder, "--task", folder.with_suffix(".py"))
+    document = verify(gallery.notebook.site, folder, "--task", folder.with_suffix(".py"), "--accept", "other-training")
     assert document["ok"], document
+    assert "other-training" in document["accepted"]
 
 
 @pytest.mark.thorough
