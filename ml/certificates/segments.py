@@ -16,6 +16,7 @@ from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage
 from solvent.ml.training.hashing import compute_state_root
+from solvent.ml.training.large_arrays import read_ahead
 from solvent.ml.training.replay import Inputs, StepRunner, keep_unchanged
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.weights.start_weights import find_taken
@@ -170,6 +171,7 @@ def run_segments(replay: TaskReplay, state: Tensors, backend: Backend, on_step: 
     """
     task = replay.task
     inputs = replay.load()
+    read_ahead(state.values(), available_memory())
     roots = task.checkpoints or (*[b""] * (segment_count(task.spec) - 1), task.task.final_root)
     for segments in _group_by_program(replay):
         program = replay.get_program(segments[0])

@@ -41,6 +41,14 @@ def page_out(array: np.ndarray | memoryview) -> None:
         mapping.madvise(mmap.MADV_DONTNEED)
 
 
+def read_ahead(arrays: Iterable[np.ndarray], memory: int) -> None:
+    """If mapped arrays exceed the ``memory``, so that each step reads them from disk, have the kernel read ahead."""
+    mapped = [(array.nbytes, mapping) for array in arrays if (mapping := find_read_only_mapping(array)) is not None]
+    if sum(size for size, _ in mapped) > memory and hasattr(mmap, "MADV_SEQUENTIAL"):
+        for _, mapping in mapped:
+            mapping.madvise(mmap.MADV_SEQUENTIAL)
+
+
 def find_read_only_mapping(array: np.ndarray | memoryview) -> mmap.mmap | None:
     """Return the read-only mapping that an array is a view of, if any."""
     owner: Any = array
