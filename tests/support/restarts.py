@@ -32,6 +32,6 @@ def crashing_before_load(earlier_loads: int = 0) -> Iterator[None]:
 
     with pytest.MonkeyPatch.context() as patches:
         patches.setattr(TrainingCall, "load", load_or_crash)
-        with pytest.raises(KeyboardInterrupt):
+        with pytest.raises((KeyboardInterrupt, SystemExit)):  # Lightning exits on an interrupt
             yield
     restart_process()

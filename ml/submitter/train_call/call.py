@@ -259,7 +259,7 @@ class TrainingCall(Call):
         client = self.payer.client
         signer = public_key(self.payer.secret_key)
         if self.own_name is not None:
-            held = choose_first_seed(client, signer, name, seed)
+            held = choose_first_seed(client, signer, name, seed, self.has_checkpoint)
         else:
             checkpoint_tasks = self.origin.tasks if self.has_checkpoint else ()
             held = choose_later_seed(client, signer, name, seed, self.start_digest, checkpoint_tasks)

@@ -24,10 +24,13 @@ _HELD: dict[tuple[str, int], int | None] = {}
 """By name and the script's seed, the seed of this process's latest call. A loop's unpaid calls continue with it."""
 
 
-def choose_first_seed(client: Client, signer: bytes, name: str, seed: int) -> int | None:
-    """Return the seed of an interrupted training with this ``name``, or of the task with that id; else ``seed``."""
+def choose_first_seed(client: Client, signer: bytes, name: str, seed: int, has_checkpoint: bool) -> int | None:
+    """Return the seed of an interrupted training with this ``name``, or of the task with that id; else ``seed``.
+
+    A call that ``has_checkpoint`` continues the training also if that was delivered.
+    """
     notes = read_named_notes(client, name)
-    if not TASK_ID.fullmatch(name):
+    if not has_checkpoint and not TASK_ID.fullmatch(name):
         notes = _drop_delivered(notes, seed)
     paid_seeds = _list_paid_seeds(client, signer, notes)
     _HELD[name, seed] = _choose(paid_seeds, seed, default=seed)
