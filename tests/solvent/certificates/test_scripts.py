@@ -292,7 +292,9 @@ for seed in (1, 2):
 """
     publish(notebook, text)
     assert describe_claim(check(notebook, text, folder="2")).endswith("call 2 in line 16, gives its program and data")
-    assert trainings.OTHER_SEED in describe_claim(check(notebook, text.replace("(1, 2)", "[1]"), folder="2"))
+    document = check(notebook, text.replace("(1, 2)", "[1]"), folder="2")
+    assert document["verdict"] == "unconfirmed"
+    assert "seed does not follow from the script" in str(document)
 
 
 @pytest.mark.thorough
