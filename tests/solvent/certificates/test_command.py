@@ -76,7 +76,7 @@ def test_the_first_screen_has_each_claim_and_the_command_that_checks_more(dev: S
     )
     assert checked.count("you checked it") == 1, "a compiled folder only repeats the certificate"
     assert "own verifier" not in checked
-    assert f"To check more: solvent verify {' '.join(arguments)} --task FILE\n" in checked
+    assert f"To check more: solvent verify {' '.join(arguments)} --task FILE --replay all\n" in checked
 
 
 def test_what_cannot_be_checked_does_not_exit_like_a_forgery(dev: Settled) -> None:
