@@ -301,7 +301,8 @@ class ActionJson(TypedDict):
 
 
 class HistoryItemJson(TypedDict):
-    """An extrinsic (or, with index -1, the hooks of a block) that the account signed or whose events name it."""
+    """An extrinsic (or, with index -1, the hooks of a block) that the account signed or whose events name it.
+    ``taskNames`` are the current public names of the tasks that it is about."""
 
     block: HeightJson
     blockHash: HashJson
@@ -310,6 +311,7 @@ class HistoryItemJson(TypedDict):
     signed: bool
     extrinsic: ActionJson | None
     events: list[EventJson]
+    taskNames: list[str]
 
 
 class ValidatorJson(ValidatorPresenceJson):

@@ -7,6 +7,7 @@ from itertools import islice
 
 from solvent.chain.runtime_upgrades.schedule import newest_rules
 from solvent.rpc.answers.basic_types import PageJson
+from solvent.rpc.answers.chain import EventJson
 from solvent.rpc.answers.explorer import (
     AccountDetailJson,
     ActionJson,
@@ -31,7 +32,7 @@ from solvent.rpc.views.render import hex_of
 from solvent.rpc.views.workers import workers_of
 from solvent.runtime.block import Slot
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import balances, blobs, governance, proxy, session, staking, system, workers
+from solvent.runtime.pallets import balances, blobs, governance, proxy, session, staking, system, tasks, workers
 from solvent.runtime.parameters import PARTS
 from solvent.runtime.state import State
 
@@ -116,17 +117,28 @@ def account_history(
         height, index = place_of(key)
         mention = mention_of(value)
         executed = blocks.at_height(node.ledger, height)
+        action = _action(node, executed, index) if index >= 0 else None
+        events = [blocks.event_of(executed, event) for event in mention.events]
         return {
             "block": hex(height),
             "blockHash": hex_of(executed.hash),
             "time": executed.time,
             "index": index,
             "signed": mention.signed,
-            "extrinsic": _action(node, executed, index) if index >= 0 else None,
-            "events": [blocks.event_of(executed, event) for event in mention.events],
+            "extrinsic": action,
+            "events": events,
+            "taskNames": _list_task_names(node, action, events),
         }
 
     return rows_page(require_index(node), b"a" + account, limit, cursor, show)
+
+
+def _list_task_names(node: NodeView, action: ActionJson | None, events: list[EventJson]) -> list[str]:
+    """Return the public names of the tasks that a call or its events are about."""
+    ids = [action["task"] if action else None, *(event["fields"].get("task") for event in events)]
+    state = node.ledger.state()
+    names = (tasks.NAMES.get(state, bytes.fromhex(id_[2:])) for id_ in dict.fromkeys(ids) if isinstance(id_, str))
+    return [name for name in names if name]
 
 
 def _action(node: NodeView, executed: blocks.ExecutedBlock, index: int) -> ActionJson:

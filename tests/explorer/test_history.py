@@ -145,6 +145,15 @@ def test_the_changes_add_up_through_escrows_slashes_and_jackpots(
     assert balance_change(save(window, tmp_path)) == now.free + now.held - BALANCES[suri]
 
 
+def test_the_filter_finds_a_tasks_entries_by_its_name(recorded: RecordedNode, window: Browser) -> None:
+    history = recorded.answers["explorer_accountHistory"]
+    history["next"] = None
+    history["items"][1]["taskNames"] = ["My Tiny run"]
+    window.open(f"account/{OWNER}")
+    enter(window, "text", "tiny")
+    wait_for_blocks(window, [int(history["items"][1]["block"], 16)])
+
+
 def test_text_in_a_csv_file_stays_text(recorded: RecordedNode, window: Browser, tmp_path: Path) -> None:
     item = recorded.answers["explorer_accountHistory"]["items"][0]
     fields = {"name": AWKWARD_TEXT}

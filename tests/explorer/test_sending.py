@@ -132,6 +132,8 @@ def test_a_transfer_whose_answer_is_lost_is_paid_once_and_shown(relay: tuple[Rel
     go_to(window, "send")
     wait_for_text(window, "#send-transfer .form-status", "Included in block")
     assert free(client, BOB) == before + 10 * 10**9
+    window.one("#send-transfer [name=amount]").send_keys("5")
+    assert window.one("#send-transfer .form-status").text == "", "the outcome is not that of the new amount"
 
 
 def test_only_what_the_form_shows_can_be_sent(relay: tuple[Relay, Client], window: Browser) -> None:

@@ -1309,8 +1309,11 @@ export interface Header { hash: string; parentHash: string; number: string; stat
 
 export interface Health { peers: number; isSyncing: boolean; shouldHavePeers: boolean }
 
-/** An extrinsic (or, with index -1, the hooks of a block) that the account signed or whose events name it. */
-export interface HistoryItem { block: string; blockHash: string; time: number | null; index: number; signed: boolean; extrinsic: Action | null; events: Array<Event> }
+/**
+ * An extrinsic (or, with index -1, the hooks of a block) that the account signed or whose events name it. `taskNames`
+ * are the current public names of the tasks that it is about.
+ */
+export interface HistoryItem { block: string; blockHash: string; time: number | null; index: number; signed: boolean; extrinsic: Action | null; events: Array<Event>; taskNames: Array<string> }
 
 /**
  * Held funds, with the reason and the task, placement, dispute or role that it refers to. `reason` is one of: -

@@ -97,6 +97,7 @@ function historyItem(row, account) {
       directionOf(row, change),
       title,
       repeatCount(row),
+      row.taskNames.map(ui.taskName),
       row.extrinsic && !row.extrinsic.ok ? ui.badge("failed", "bad", "failed") : null,
       change
         ? [

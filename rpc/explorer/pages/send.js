@@ -231,11 +231,15 @@ function card(context, data, name, chosen) {
     event.preventDefault();
     check(context, name, valuesOf(event.target));
   };
+  const edit = () => {
+    if (!submissions.get(name)?.isBusy) submissions.delete(name);
+    showCheck(context, name, null);
+  };
   const click = (event) => send(context, name, event.target.form, status.checked);
   const confirm = status.checked ? h("button", { type: "button", class: "main", on: { click } }, "Send") : null;
   return h(
     "form",
-    { class: "card", key: name, id: `send-${name}`, on: { submit, input: () => showCheck(context, name, null) } },
+    { class: "card", key: name, id: `send-${name}`, on: { submit, input: edit } },
     h("h3", {}, form.title),
     fields || h("p", { class: "dim" }, form.none),
     form.notes?.(data).map((note) => h("p", { class: "dim small" }, note)),

@@ -221,6 +221,8 @@ def test_search_finds_tasks_by_a_part_of_their_name(tmp_path: Path) -> None:
         == ["0x" + task.hex()]
     )
     assert found("old name") == found("name") == found("faces of 2025") == found("Gr\u00fc\u00dfe") == []
+    history = ask(view, "explorer_accountHistory", to_ss58(account(SUBMITTER)))["result"]["items"]
+    assert [item["taskNames"] for item in history[:3]] == [["Faces of 2024"]] * 3
     view.indexes.close()
 
 
