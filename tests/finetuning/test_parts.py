@@ -43,6 +43,7 @@ from tests.finetuning.trainers_in_parts import (
     make,
 )
 from tests.support.notebook import Notebook
+from tests.support.restarts import restart_process
 from tests.support.submitting import fetch_model
 
 
@@ -210,6 +211,7 @@ def test_lightning_validates_between_parts_and_an_interrupted_call_pays_once(not
         ours, theirs = fit(train, **notebook.terms), fit(lightning.Trainer.fit)
         torch.testing.assert_close(ours, theirs, rtol=1e-3, atol=1e-5)
         assert len(notebook.tasks) == 1
+        restart_process()
 
 
 @pytest.mark.thorough

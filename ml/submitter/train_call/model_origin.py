@@ -7,7 +7,8 @@ from tell them apart. After a restart each call loads the same result again, so 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from functools import cache, partial
 from pathlib import Path
@@ -37,7 +38,8 @@ _ADVANCED = WeakSet[nn.Module]()
 """The models that a call has advanced in this process. They train further even if the user has edited them since."""
 _LOADED = WeakKeyDictionary[nn.Module, bytes]()
 """The task whose result a model got last. A seeded script has the same result under every name and account."""
-_EVER_LOADED = set[bytes]()
+_EVER_LOADED: dict[bytes, int] = {}
+"""The tasks that this process has loaded, each with the `id` of the first model that got its result."""
 
 
 @dataclass(frozen=True)
@@ -125,12 +127,25 @@ def remember_result(
     ``known`` is as in `digest_weight_roots`.
     """
     _LOADED[model] = task_id
-    _EVER_LOADED.add(task_id)
+    _EVER_LOADED.setdefault(task_id, id(model))
     note = read_note(task_id)
     if note is not None:
         write_note(task_id, replace(note, model=digest_weight_roots(model, known)))
     if optimizer:
         write_atomically(tasks_folder() / task_id.hex() / OPTIMIZER_FILE, optimizer.encode())
+
+
+@contextmanager
+def forgetting_loads_on_error(model: nn.Module) -> Iterator[None]:
+    """If this block fails, take back what it loaded into a model. The repeated call then wants no second model."""
+    earlier = set(_EVER_LOADED)
+    try:
+        yield
+    except BaseException:
+        for task_id in _EVER_LOADED.keys() - earlier:
+            if _EVER_LOADED[task_id] == id(model):  # another thread's call may have loaded some
+                del _EVER_LOADED[task_id]
+        raise
 
 
 def was_loaded_by_this_process(task_id: bytes) -> bool:

@@ -33,6 +33,7 @@ from solvent.ml.submitter.train_call.compilation import read_tried_format
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.local.call import TRAINED_LOCALLY, LocalCall
 from solvent.ml.submitter.train_call.local.parts import LocalParts
+from solvent.ml.submitter.train_call.model_origin import forgetting_loads_on_error
 from solvent.ml.submitter.train_call.trainers.deleted_states import restore_state
 from solvent.ml.submitter.train_call.trainers.kept_states import KeptStates
 from solvent.ml.submitter.train_call.trainers.replayed_weights import ReplayedWeights
@@ -421,7 +422,11 @@ def _undoing_on_error(loop: LibraryLoop) -> Iterator[None]:
     Otherwise the repeated call would start from the latest part, and pay for the rest of the training twice.
     """
     undo = loop.prepare_undo()
-    with resetting_weights_on_error(loop.model), resetting_optimizer_on_error(loop.optimizer):
+    with (
+        resetting_weights_on_error(loop.model),
+        resetting_optimizer_on_error(loop.optimizer),
+        forgetting_loads_on_error(loop.model),
+    ):
         try:
             yield
         except BaseException:
