@@ -107,10 +107,12 @@ def split_source(source: Any) -> tuple[Any, Any]:
     return _split(_as_pair(source))
 
 
-def find_batch_size(source: Any) -> int | None:
-    """Return the batch size of a `DataLoader`, or of the first in a (train, test) pair."""
+def find_batch_size(source: Any, samples: int) -> int | None:
+    """Return the batch size of a `DataLoader`, or of the first in a (train, test) pair, over so many ``samples``."""
     loader, _ = split_source(source)
-    return loader.batch_size if isinstance(loader, DataLoader) else None
+    if not isinstance(loader, DataLoader) or loader.batch_size is None:
+        return None
+    return loader.batch_size if loader.drop_last else min(loader.batch_size, samples)
 
 
 def as_dataset(fields: Any) -> Dataset:

@@ -8,6 +8,8 @@ if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
 RANDOM_DRAWS = "apart from random draws such as dropout"
+DRAWN_ORDER = {"trainer.fit()": " and a shuffled order"}
+"""Lightning shuffles from wherever the script has left PyTorch's generator, and Solvent from the start of the seed."""
 
 
 def describe_training(bundle: Bundle) -> list[str]:
@@ -23,7 +25,8 @@ def _describe_agreement(bundle: Bundle) -> str:
     if bundle.compared_loop:
         if bundle.difference:
             return f"{bundle.difference} Apart from that, {agreement}."
-        return f"Solvent would train the same as {bundle.compared_loop}, {RANDOM_DRAWS}: {agreement}."
+        draws = RANDOM_DRAWS + DRAWN_ORDER.get(bundle.compared_loop, "")
+        return f"Solvent would train the same as {bundle.compared_loop}, {draws}: {agreement}."
 
     updates = "1 compared update" if steps == 1 else f"{steps} compared updates"
     if bundle.difference:

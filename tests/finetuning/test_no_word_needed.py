@@ -10,6 +10,7 @@ from transformers import get_cosine_schedule_with_warmup
 from trl import SFTConfig, SFTTrainer
 
 import solvent
+from solvent.ml.submitter.errors import KnownDifference
 from tests.finetuning import tiny
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
@@ -22,6 +23,15 @@ def test_a_schedule_of_transformers_counts_batches() -> None:
     data = torch.eye(4), torch.eye(4)
     solvent.train(model, nn.MSELoss(), optimizer, data, steps=4, scheduler=scheduler, advance=True, local=True)
     assert scheduler.last_epoch == 4
+
+
+def test_a_schedule_of_transformers_that_may_count_epochs_needs_its_interval() -> None:
+    model = nn.Linear(4, 4)
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    objects = model, nn.MSELoss(), optimizer, (torch.eye(4), torch.eye(4))
+    scheduler = get_cosine_schedule_with_warmup(optimizer, 1, 5)
+    with pytest.raises(KnownDifference, match="schedule_interval"):
+        solvent.train(*objects, epochs=5, batch_size=2, scheduler=scheduler, compare=False, local=True)
 
 
 @pytest.mark.thorough

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 
-from torch import nn
+from torch import Tensor, nn
 from torch.nn.modules.batchnorm import _BatchNorm
 
 from solvent.ml.capture.batches.arrangement import (
@@ -12,7 +13,9 @@ from solvent.ml.capture.batches.arrangement import (
     FILLING,
     PADDING,
     Change,
+    Fields,
     Trial,
+    count_rows,
     describe_changes,
     show_gap,
 )
@@ -32,7 +35,7 @@ BORROWED = (
 )
 REPEATED = (
     "{count:,} of {total:,} batches have fewer than {size:,} rows, which are repeated: the gradients are the same, but "
-    f"batch norm's running variance differs slightly; {DROP_LAST} leaves them out."
+    f"batch norm's running variance differs; {DROP_LAST} leaves them out."
 )
 FILLED = (
     "{count:,} of {total:,} batches have fewer than {size:,} rows, and the rows that fill them may change the loss "
@@ -44,6 +47,8 @@ BUFFERED = (
 )
 DIFFERS = "This training {verb} from PyTorch's in {count:,} of {total:,} updates, because of {causes}."
 GAP = "In trials at your weights or perturbed ones, that changes an update's gradient by up to {}."
+FEW_VALUES = 16
+"""Repeating the n values of a channel lowers their unbiased variance by up to 1/n. Fewer than these are refused."""
 
 
 class PaddingEffects:
@@ -62,7 +67,7 @@ class PaddingEffects:
         # The changes that were right where they were chosen, but may be wrong in any update that has them.
         self._doubted = set(plan.doubted)
         self._filling_note = ""
-        self._is_filling_measured = False
+        self._is_filling_refused = False
         self._gap = 0.0
 
     def add_findings(self, probe: Probe, trials: Mapping[int, Trial], findings: Mapping[int, Finding]) -> None:
@@ -88,10 +93,12 @@ class PaddingEffects:
         filled = self._changes.filled
         if FILLING in self._doubted:
             self._filling_note = self._describe_short(FILLED, filled)
-            self._is_filling_measured = True
-        elif _updates_running_variance(probe.model):
+            self._is_filling_refused = True
+        elif _list_running_norms(probe.model):
             self._filling_note = self._describe_short(REPEATED, filled)
             self._wrong[FILLING].update(filled)
+            batches = (batch.fields for number in filled for batch in self._recording.updates[number].batches)
+            self._is_filling_refused = _normalizes_few_values(probe, min(batches, key=count_rows))
         elif probe.written_buffers:
             self._filling_note = self._describe_short(BUFFERED, filled, name=min(probe.written_buffers))
             self._doubted.add(FILLING)
@@ -123,9 +130,9 @@ class PaddingEffects:
         return tuple(filter(None, [self.describe_padding(), self._describe_borrowing(), self._filling_note]))
 
     def list_refusals(self) -> tuple[str, ...]:
-        """Return those of `list_notes` whose cause changes gradients, or could not be checked."""
+        """Return those of `list_notes` whose cause changes gradients or outputs, or could not be checked."""
         padding = self.describe_padding() if self._changes.padded else ""
-        filling = self._filling_note if self._is_filling_measured else ""
+        filling = self._filling_note if self._is_filling_refused else ""
         return tuple(filter(None, [padding, self._describe_borrowing(), filling]))
 
     def describe_padding(self) -> str:
@@ -148,7 +155,7 @@ class PaddingEffects:
         reason = "a step has one shape"
         if self._probe and self._plan.may_weigh:
             reason = "the loss is not a mean or a sum over single rows"
-            if _updates_running_variance(self._probe.model):
+            if _list_running_norms(self._probe.model):
                 reason += " (batch norm mixes them)"
         return self._describe_short(BORROWED, self._changes.borrowed, reason=reason)
 
@@ -163,6 +170,20 @@ def _is_filling_right(probe: Probe, trial: Trial, padding: Padding) -> bool:
     return run_trial(probe, Trial(frozenset({FILLING}), padded, trial.stored)).agrees
 
 
-def _updates_running_variance(model: nn.Module) -> bool:
+def _normalizes_few_values(probe: Probe, fields: Fields) -> bool:
+    """Return whether a batch norm gets under `FEW_VALUES` of a channel from a batch. Each pixel of an image is one."""
+    counts: list[int] = []
+
+    def count(norm: _BatchNorm, _: object, output: Tensor) -> None:
+        counts.append(output.numel() // norm.num_features)
+
+    with ExitStack() as stack:
+        for norm in _list_running_norms(probe.model):
+            stack.enter_context(norm.register_forward_hook(count))
+        probe.at_present_weights().measure(fields)
+    return min(counts, default=FEW_VALUES) < FEW_VALUES
+
+
+def _list_running_norms(model: nn.Module) -> list[_BatchNorm]:
     norms = (layer for layer in model.modules() if isinstance(layer, _BatchNorm))
-    return any(norm.training and norm.track_running_stats for norm in norms)
+    return [norm for norm in norms if norm.training and norm.track_running_stats]

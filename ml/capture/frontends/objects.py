@@ -77,7 +77,7 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     with stage("loading the data"), noting_ambiguous_headers() as headers:
         train, test = load_data(source, Path(), target)
     refusals += [*headers, *list_doubts(data, returned, train, batch_size)]
-    batch_size = batch_size or find_batch_size(source) or min(DEFAULT_BATCH_SIZE, len(train))
+    batch_size = batch_size or find_batch_size(source, len(train)) or min(DEFAULT_BATCH_SIZE, len(train))
     given = OriginalData(split_source(source)[0])
     steps_per_epoch = count_epoch_steps(given.data, len(train), batch_size)
     if epochs is not None and isinstance(given.data, DataLoader):

@@ -163,7 +163,7 @@ def from_settings(
             with noting_ambiguous_headers() as headers:
                 train, test = load_data(source, beside, names.get("TARGET"))
             refusals = [*headers, *list_doubts(names.get("DATA"), source, train, batch_size)]
-            batch_size = batch_size or find_batch_size(source) or DEFAULT_BATCH_SIZE
+            batch_size = batch_size or find_batch_size(source, len(train)) or DEFAULT_BATCH_SIZE
             originals = OriginalData(split_source(source)[0])
             epoch = count_epoch_steps(originals.data, len(train), batch_size)
             fields = list(train.fields)

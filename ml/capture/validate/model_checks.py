@@ -53,7 +53,7 @@ def find_suspicious_settings(training: Trainable, data: Dataset, recording: Reco
     """Yield notes about settings that may be oversights. A ``recording`` has the samples before they were padded."""
     samples = [batch.fields for batch in recording.batches] if recording else [data.fields]
     layers = dict(training.model.named_modules())
-    still = [name for name, layer in layers.items() if not layer.training and _has_modes(layer)]
+    still = [name for name, layer in layers.items() if not layer.training and has_modes(layer)]
     sets_modes = recording is not None and recording.own_loop is not None
     if still and not sets_modes and any(layer.training for layer in layers.values()):
         others = f" and {len(still) - 1:,} more" if len(still) > 1 else ""
@@ -107,5 +107,6 @@ def _list_texts(source: Any) -> list[str]:
     return [name for name, kind in kinds.items() if "string" in repr(kind)]
 
 
-def _has_modes(layer: torch.nn.Module) -> bool:
+def has_modes(layer: torch.nn.Module) -> bool:
+    """Return whether a layer computes something else in ``eval()``."""
     return isinstance(layer, _BatchNorm) or (isinstance(layer, _DropoutNd) and layer.p > 0)

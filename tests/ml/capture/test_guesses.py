@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from functools import wraps
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ from torch.utils.checkpoint import checkpoint
 from torch.utils.data import DataLoader, TensorDataset
 
 from solvent.ml.capture.compiler import compile_task
+from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.task_file import from_settings
 from solvent.ml.capture.stages.prepare import bind_step, preparing
@@ -51,6 +53,12 @@ def test_a_note_says_when_the_scheduler_steps_unless_the_user_has(interval: str 
     assert (scheduler.last_epoch, optimizer.param_groups[0]["lr"]) == (0, 0.01)
 
 
+def list_refused(config: TrainingConfig) -> list[bool]:
+    with preparing(config, shards=1) as compilation:
+        bind_step(compilation)
+        return [guess.is_refused for guess in list_guesses(config, compilation.training)]
+
+
 def warm_up_then_cosine(optimizer: optim.Optimizer, length: int) -> Any:
     stages = [schedules.LinearLR(optimizer, total_iters=5), schedules.CosineAnnealingLR(optimizer, length - 5)]
     return schedules.SequentialLR(optimizer, stages, [5])
@@ -63,6 +71,8 @@ def warm_up_then_cosine(optimizer: optim.Optimizer, length: int) -> Any:
         (lambda optimizer: schedules.StepLR(optimizer, 7), True),
         (lambda optimizer: schedules.CosineAnnealingLR(optimizer, 200), True),
         (lambda optimizer: schedules.LambdaLR(optimizer, lambda epoch: 0.95**epoch), True),
+        (lambda optimizer: schedules.LambdaLR(optimizer, lambda epoch: 1 + math.cos(math.pi * epoch / 4)), True),
+        (lambda optimizer: schedules.LambdaLR(optimizer, lambda step: min(step / 4, (20 - step) / 16)), False),
         (lambda optimizer: warm_up_then_cosine(optimizer, 90), True),
         (lambda optimizer: warm_up_then_cosine(optimizer, 20), False),
         (lambda optimizer: schedules.CosineAnnealingLR(optimizer, 20), False),
@@ -74,9 +84,65 @@ def warm_up_then_cosine(optimizer: optim.Optimizer, length: int) -> Any:
 def test_a_scheduler_needs_its_interval_unless_that_is_evident(make: Any, is_refused: bool) -> None:
     model, optimizer = build()
     config = from_objects(model, nn.MSELoss(), optimizer, (X, X), steps=20, scheduler=make(optimizer))
-    with preparing(config, shards=1) as compilation:
-        bind_step(compilation)
-        assert [guess.is_refused for guess in list_guesses(config, compilation.training)] == [is_refused]
+    assert list_refused(config) == [is_refused]
+
+
+@pytest.mark.parametrize(
+    ("length", "is_refused"), [({"epochs": 25}, True), ({"steps": 100}, False), ({"epochs": 26}, False)]
+)
+def test_a_published_length_may_match_the_steps_by_chance(length: dict[str, Any], is_refused: bool) -> None:
+    model, optimizer = build()
+    scheduler = schedules.CosineAnnealingLR(optimizer, length.get("steps") or 4 * length["epochs"])
+    config = from_objects(model, nn.MSELoss(), optimizer, (X, X), batch_size=4, scheduler=scheduler, **length)
+    assert list_refused(config) == [is_refused]
+
+
+class Pretrained(nn.Sequential):
+    @classmethod
+    def from_pretrained(cls, layer: nn.Module) -> Pretrained:
+        return cls(nn.Linear(4, 4), layer).eval()
+
+
+@pytest.mark.parametrize(
+    ("layer", "is_trained", "is_refused"),
+    [
+        (nn.BatchNorm1d(4), True, True),
+        (nn.BatchNorm1d(4), False, True),
+        (nn.Dropout(), True, True),
+        (nn.Dropout(), False, False),
+        (nn.Dropout(0), True, False),
+    ],
+)
+def test_a_pretrained_part_in_eval_is_refused_if_that_matters(
+    layer: nn.Module, is_trained: bool, is_refused: bool
+) -> None:
+    model = nn.Sequential(Pretrained.from_pretrained(layer).requires_grad_(is_trained), nn.Linear(4, 4))
+    objects = model, nn.MSELoss(), optim.SGD(model.parameters()), (X, X)
+    assert list_refused(from_objects(*objects, steps=2)) == [True] * is_refused
+    model.train()
+    layer.eval()
+    assert not list_refused(from_objects(*objects, steps=2))
+
+
+@pytest.mark.parametrize(("rows", "pixels", "is_refused"), [(2, 1, True), (2, 8, False), (16, 1, False)])
+def test_copied_rows_are_refused_if_batch_norm_gets_few_values(
+    rows: int, pixels: int, is_refused: bool, tmp_path: Path
+) -> None:
+    model = nn.BatchNorm1d(2)
+    x, y = torch.randn(2, 32 + rows, 2, pixels, generator=torch.Generator().manual_seed(0))
+    objects = model, nn.MSELoss(), optim.SGD(model.parameters()), DataLoader(TensorDataset(x, y), 32)
+    bundle = compile_task(from_objects(*objects, epochs=1, compare=False), tmp_path)
+    assert "running variance differs" in bundle.comparison_note
+    assert [kind for kind, _ in bundle.refusals] == ["padding"] * is_refused
+
+
+def test_a_shuffling_loader_with_few_rows_gives_them_as_one_batch() -> None:
+    model, optimizer = build()
+    objects = model, nn.MSELoss(), optimizer
+    config = from_objects(*objects, DataLoader(TensorDataset(X, X), 64, shuffle=True), epochs=3)
+    assert (config.batch_size, config.steps) == (16, 3)
+    with pytest.raises(TaskFileError):
+        from_objects(*objects, DataLoader(TensorDataset(X, X), 64, shuffle=True, drop_last=True), epochs=3)
 
 
 def test_a_model_in_eval_needs_no_word_without_batch_norm(tmp_path: Path) -> None:

@@ -25,14 +25,17 @@ from solvent.ml.capture.user_step.operation_digest import bytes_of
 
 MAX_VALUES = 1_000_000
 """Metrics that reach more values than this are never known to be the same."""
-READ_BY_LIBRARIES = ("_modules", "_hparams", "_fingerprint")
-"""Private attributes with a module's layers, Lightning's hyperparameters, and the identity of a table of Datasets."""
+READ_BY_LIBRARIES = ("_modules", "_parameters", "_hparams", "_fingerprint")
+"""Private attributes with a module's contents, Lightning's hyperparameters, and a Datasets table's identity."""
 PLAIN = (type(None), bool, int, float, complex, str, bytes, range, np.generic)
 
 
-def digest_metrics(trainer: Any, roots: Iterable[Any]) -> str:
-    """Return a digest of what some functions and objects compute. Of the ``trainer``, it has what their code names."""
-    walk = _Walk(trainer)
+def digest_metrics(trainer: Any, model: nn.Module, roots: Iterable[Any]) -> str:
+    """Return a digest of what some functions and objects compute. Of the ``trainer``, it has what their code names.
+
+    The parameters of the trained ``model`` do not count: at a stop, they are the task's.
+    """
+    walk = _Walk(trainer, model)
     walk.waiting.extend((*roots, trainer))
     digest = hashlib.blake2b(digest_size=16)
     for _ in range(MAX_VALUES):
@@ -45,9 +48,10 @@ def digest_metrics(trainer: Any, roots: Iterable[Any]) -> str:
 class _Walk:
     """A breadth-first search of values. Mutable."""
 
-    def __init__(self, trainer: Any) -> None:
+    def __init__(self, trainer: Any, model: nn.Module) -> None:
         self.waiting = deque[Any]()
         self._trainer = trainer
+        self._trained = set(map(id, model.parameters()))
         self._seen: dict[int, tuple[int, Any]] = {}
         """By identity, each object's number, and the object, so that no other one gets its identity."""
         self._names = set(READ_BY_LIBRARIES)
@@ -63,8 +67,9 @@ class _Walk:
             if id(value) in self._seen:
                 return f"object {self._seen[id(value)][0]}".encode()
             self._seen[id(value)] = len(self._seen), value
-        if isinstance(value, Tensor):  # the weights at a stop are the task's
-            return b"" if isinstance(value, nn.Parameter) or value.is_meta else bytes_of(value.to_dense())
+        if isinstance(value, Tensor):
+            is_skipped = id(value) in self._trained or value.is_meta or nn.parameter.is_lazy(value)
+            return b"" if is_skipped else bytes_of(value.to_dense())
         if isinstance(value, np.ndarray) and not value.dtype.hasobject:
             return value.tobytes()
         parts = list(self._list_parts(value))

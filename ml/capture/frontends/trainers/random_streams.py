@@ -2,7 +2,10 @@
 
 The dry run has no callbacks and no evaluation. If these drew from the loop's stream in the replay, it would shuffle and
 augment differently, and its batches could not be compared with the recorded ones. So where the loop evaluates, every
-run takes only the draws of the evaluation's loaders from its stream, which keeps the order of the library's own loop.
+run takes only the draws of the evaluation's loaders from its stream, as the library's own loop does.
+
+The loop's stream starts from the seed, not from the script's state: a restarted script may have drawn more or less by
+then, and other batches would be another training to pay for.
 
 Afterwards each of PyTorch's generators has advanced as far as with a single stream. A script may draw the data of its
 next call from it.

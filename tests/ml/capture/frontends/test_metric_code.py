@@ -14,6 +14,7 @@ import functools, re, torch
 
 LIMIT = 0.5
 UNREAD = 7
+trained = torch.nn.Linear(2, 2)
 
 def helper(value, scale=2):
     return value * scale
@@ -21,7 +22,9 @@ def helper(value, scale=2):
 class Scorer(torch.nn.Module):
     def __init__(self):
         super().__init__()
-        self.layer = torch.nn.Linear(2, 2)
+        self.layer = trained
+        self.judge = torch.nn.Linear(2, 2, bias=False)
+        torch.nn.init.constant_(self.judge.weight, 19)
         self._weights = torch.tensor([11.0])
         self.pattern = re.compile("abc")
 
@@ -43,7 +46,7 @@ metric = build(0.25)
 def digest(script: str) -> str:
     names: dict[str, Any] = {"__name__": "__main__", "trainer": SimpleNamespace()}
     exec(script, names)
-    return digest_metrics(names["trainer"], [names["metric"]])
+    return digest_metrics(names["trainer"], names["trained"], [names["metric"]])
 
 
 @pytest.mark.parametrize(
@@ -58,11 +61,12 @@ def digest(script: str) -> str:
         ("11.0", "12.0"),
         ("abc", "abd"),
         ("13", "14"),
+        ("19", "20"),
     ],
 )
 def test_a_changed_metric_has_another_digest(old: str, new: str) -> None:
     assert digest(SCRIPT.replace(old, new)) != digest(SCRIPT)
 
 
-def test_line_numbers_weights_and_unread_variables_do_not_count() -> None:
+def test_line_numbers_trained_weights_and_unread_variables_do_not_count() -> None:
     assert digest("\n\n" + SCRIPT.replace("= 7", "= 8").replace("17", "18")) == digest(SCRIPT)

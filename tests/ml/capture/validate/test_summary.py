@@ -148,3 +148,4 @@ def test_only_a_loop_that_was_run_and_agrees_is_called_the_same(comparison: Any,
     unread_record: Any = None
     (line,) = describe_training(Bundle(tmp_path, unread_record))
     assert line.partition(",")[0] == claim
+    assert ("shuffled order" in line) == ("the same" in claim)

@@ -162,13 +162,15 @@ def test_a_difference_trains_only_under_its_name(make: Callable[[], Any], name: 
 
 
 @pytest.mark.extended
-def test_a_loop_of_calls_may_step_its_scheduler_between_them() -> None:
+def test_a_loop_of_calls_may_step_its_scheduler_between_them(capsys: pytest.CaptureFixture[str]) -> None:
     model, loss, optimizer = build()
     scheduler = lr_scheduler.ExponentialLR(optimizer, 0.5)
     with pytest.raises(KnownDifference, match="was not passed"):
         solvent.train(model, loss, optimizer, (X, Y), steps=2, local=True, compare=False)
+    capsys.readouterr()
     solvent.train(model, loss, optimizer, (X, Y), steps=2, local=True, compare=False, advance=True)
     assert scheduler.last_epoch == 0
+    assert "scheduler=" not in "".join(capsys.readouterr())
 
 
 @pytest.mark.extended

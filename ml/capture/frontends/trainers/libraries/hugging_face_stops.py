@@ -67,7 +67,7 @@ def digest_evaluation(trainer: Any) -> str:
     arguments = {name: value for name, value in vars(trainer.args).items() if OF_EVALUATING.search(name)}
     replaced = [value for name, value in vars(trainer).items() if callable(getattr(type(trainer), name, None))]
     functions = [getattr(trainer, name, None) for name in OF_METRICS]
-    return digest_metrics(trainer, [arguments, replaced, functions, type(trainer.model)])
+    return digest_metrics(trainer, trainer.model, [arguments, replaced, functions, type(trainer.model)])
 
 
 def name_checkpoint(trainer: Any, step: int) -> Path:

@@ -304,7 +304,8 @@ class LightningLoop(LibraryLoop):
         ]
 
     def _digest_metrics(self) -> str:
-        return digest_metrics(self.trainer, [self.module, self.trainer.limit_val_batches, self.trainer.precision])
+        roots = [self.module, self.trainer.limit_val_batches, self.trainer.precision]
+        return digest_metrics(self.trainer, self.module, roots)
 
     @contextmanager
     def _following_stops(self) -> Iterator[None]:
