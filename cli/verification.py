@@ -9,11 +9,20 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from solvent.certificates import InvalidCertificate, NotChecked, Verified, verify_folder
-from solvent.certificates.claims import COMPUTATION, TRAINING, WEIGHTS, Standing, decide_verdict
+from solvent.certificates.claims import (
+    COMPUTATION,
+    CONFIGURATION,
+    TEST_ROWS,
+    TRAINING,
+    WEIGHTS,
+    Standing,
+    decide_verdict,
+)
 from solvent.certificates.evidence import quote
 from solvent.certificates.findings import Findings
 from solvent.certificates.folder import INPUTS_FOLDER
 from solvent.certificates.standings import has_training, is_fine_tuned
+from solvent.certificates.statement import CARD_FILE
 from solvent.certificates.verifying import verify_unanchored
 from solvent.client import Client
 from solvent.errors import BadAddress, ClientError
@@ -27,6 +36,15 @@ if TYPE_CHECKING:
     from solvent.ml.certificates.segments import Work
 
 TITLES = {"verified": "Verified", "failed": "Failed", "unconfirmed": "Not confirmed", "unchecked": "Not checked"}
+DOUBTED = {
+    WEIGHTS: "a file, or a check that you asked for,",
+    CONFIGURATION: "the model that a loader would build from its files",
+    TRAINING: "its training",
+    COMPUTATION: "the computation of its weights",
+    TEST_ROWS: "the measurement on your rows",
+    CARD_FILE: "its model card",
+}
+"""What the first line calls each subject that is no score."""
 FILE_HINT = (
     "FILE is the publisher's script; some folders include it in reproduce/. Read it first: --task runs its code."
 )
@@ -53,7 +71,20 @@ class Verification:
             return ""
         clauses = _describe_scope(self.verified) if self.verified.ok else _describe_doubts(self.verified)
         summaries = dict.fromkeys(f"{one.name} ({one.summary})" for one in self.findings.accepted)
-        return "; ".join([*clauses, *([f"you accepted {', '.join(summaries)}"] if summaries else [])])
+        accepted = [f"you accepted {', '.join(summaries)}"] if summaries else []
+        return "; ".join([*clauses, *dict.fromkeys(_list_caveats(self.verified)), *accepted])
+
+
+def _list_caveats(verified: Verified) -> Iterator[str]:
+    findings = verified.findings
+    yield from findings.caveats
+    if verified.ok and has_training(verified.certified):
+        standings = {claim.subject: claim.standing for claim in findings.claims}
+        known = findings.known_overlaps if standings[TRAINING] is Standing.CHECKED else set()
+        paths = {score.path for score in verified.scores} - known
+        # With a chain, the line says already that a score is the publisher's word.
+        if any(not findings.trusts_chain or standings[path] is not Standing.PUBLISHER for path in paths):
+            yield "a score may be of training rows"
 
 
 def _describe_scope(verified: Verified) -> Iterator[str]:
@@ -89,17 +120,20 @@ def _describe_doubts(verified: Verified) -> Iterator[str]:
         yield from (describe_missing_base(verified), *summaries)
         return
     yield from summaries
+    doubts = [doubt for doubt in findings.doubts if not doubt.is_allowed]
+    named = (doubt.summary or f"{DOUBTED.get(doubt.subject, 'a score')} is in doubt" for doubt in doubts)
+    causes = ", and ".join(dict.fromkeys(named)) or "a claim is in doubt"
     if not findings.is_anchored and findings.unreplayed:
         yield "without a chain that you trust, only a complete replay can verify it"
     elif summaries:
-        if findings.has_doubts or findings.unreplayed:
-            yield "something else in it, or a check that you asked for, is in doubt too"
+        if doubts or findings.unreplayed:
+            yield causes
     elif not findings.trusts_chain:
-        yield "the replay matched, but something else in the folder, or a check that you asked for, is in doubt"
+        yield f"the replay matched, but {causes}"
     elif findings.get_claim(WEIGHTS).standing is Standing.PUBLISHER:
         yield "not all of its weights are certified"
     else:
-        yield "its weights are certified, but something else in it, or a check that you asked for, is in doubt"
+        yield f"its weights are certified, but {causes}"
 
 
 def run_verification(

@@ -26,6 +26,7 @@ SCRIPT = "script"
 TASK_FILE = "task file"
 COMPILED_FOLDER = "compiled folder"
 UNSEEDED = "Two runs of it differ in that too, so it draws without a seed"
+LACKS_SEED = ", perhaps for lack of a seed"
 Rebuild = Callable[[], Sequence[Bundle]]
 """Returns what two runs of the reader's file compile to."""
 
@@ -77,9 +78,10 @@ class Comparison:
         """A key by which the best of several comparisons is the greatest."""
         return -len(self.contradictions), -len(self.findings.doubts)
 
-    def doubt(self, reason: str) -> None:
+    def doubt(self, reason: str, may_lack_seed: bool = False) -> None:
         """Record a difference that an honest training may have."""
-        self.findings.doubt(TRAINING, reason)
+        summary = "your file does not confirm its training"
+        self.findings.doubt(TRAINING, reason, summary + (LACKS_SEED if may_lack_seed else ""))
 
     def contradict(self, cause: str, read: Callable[[Bundle], object], depends_on_libraries: bool = True) -> None:
         """Record a `Contradiction` of the training."""
@@ -109,7 +111,8 @@ def settle(findings: Findings, contradictions: Sequence[Contradiction], excuses:
         if not excuse:
             with examining(subject):
                 raise InvalidCertificate(cause)
-        findings.doubt(subject, f"Cannot confirm the {subject}: {cause}. {excuse}.")
+        summary = f"your file does not confirm its {subject}" + (LACKS_SEED if excuse == UNSEEDED else "")
+        findings.doubt(subject, f"Cannot confirm the {subject}: {cause}. {excuse}.", summary)
 
 
 def find_environment(verified: Verified) -> Environment | None:

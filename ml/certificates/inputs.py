@@ -33,7 +33,13 @@ from solvent.ml.certificates.program_comparison import compare_program, depends_
 from solvent.ml.certificates.program_costs import count_backed_steps
 from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.shards import rebuild_bundles
-from solvent.ml.certificates.size_comparison import compare_resized, compare_shard_sizes, show_bundle_sizes
+from solvent.ml.certificates.size_comparison import (
+    compare_resized,
+    compare_shard_sizes,
+    count_trained_steps,
+    note_fewer_steps,
+    show_bundle_sizes,
+)
 from solvent.ml.certificates.start_comparison import (
     compare_inherited,
     compare_start,
@@ -67,7 +73,7 @@ def confirm_inputs(
         shards = _compare_shards(comparison, verified, source)
     else:
         if source.is_file() and bundle.folder.name == RESIZED:
-            compare_resized(comparison, source)
+            compare_resized(comparison, parts, source)
         may_stop = source.is_file() and (bundle.folder / MAY_STOP_FILE).exists()
         compare_training(comparison, verified, parts, read_base(comparison, parts[0].spec, base), may_stop)
     if depends_on_seed(bundle):
@@ -100,7 +106,7 @@ def compare_training(
     """Compare a bundle with the ``parts`` of one training, and add to the comparison.
 
     :param base_state: The final state of the task that they start from. If that is unknown, the caller must doubt it.
-    :param may_stop: Whether a trainer's callbacks may end the training early, or choose an earlier checkpoint.
+    :param may_stop: Whether a trainer has its library's early stopping, or chooses the best checkpoint.
     """
     first = parts[0].spec
     compare_samples(comparison, verified.folder, first)
@@ -110,6 +116,8 @@ def compare_training(
         compare_inherited(comparison, verified.certified, first, base_state)
     compare_program(comparison, verified, parts)
     _compare_schedule(comparison, parts, may_stop)
+    if comparison.bundle.folder.name != RESIZED:  # whose steps are not the file's
+        note_fewer_steps(comparison, count_trained_steps(comparison.bundle, parts), comparison.bundle)
 
 
 def _compare_schedule(comparison: Comparison, parts: Sequence[SettledTask], may_stop: bool) -> None:
@@ -132,11 +140,15 @@ def _compare_schedule(comparison: Comparison, parts: Sequence[SettledTask], may_
 def _compare_seed(comparison: Comparison, verified: Verified, parts: Sequence[SettledTask]) -> None:
     comparison.findings.assumed.append(CHOSEN_SEED)
     own, seed = comparison.bundle.seed, parts[0].spec.seed
+    if own is None or own == seed:
+        return
     # A larger seed may be one that `solvent.train` derived from the file's, and earlier releases ignored the file's.
     is_given = seed < CHOSEN_SEEDS and not parts[0].origins and not describe_other_compiler(verified.folder, parts)
-    if own is not None and own != seed and is_given:
+    if is_given:
         comparison.remarks.append("but not with its own seed")
         object_to_seed(comparison)
+    else:
+        comparison.findings.caveats.append(f"its seed may not follow from the {comparison.source}'s")
 
 
 def object_to_seed(comparison: Comparison) -> None:

@@ -23,19 +23,25 @@ NEGLIGIBLE_SHARE = 0.01
 
 
 def report_overlap(
-    findings: Findings, config: EvaluationConfig, file: EvaluationFile, score: Score | None = None
+    findings: Findings, config: EvaluationConfig, trainings: Sequence[EvaluationFile | None], score: Score | None = None
 ) -> None:
-    """Add to the findings how many rows of an evaluation a file trains on.
+    """Add to the findings how many rows of an evaluation the reader's file trains on.
 
+    :param trainings: Each of its trainings. None stands for one whose rows are unknown.
     :param score: The folder's score of these rows. Without one, the folder claims nothing about them.
     """
     owner = name_score(score) if score else "your test set"
-    if not file.trains:
+    files = [file for file in trainings if file is not None and file.trains]
+    if not files:
         return
+    is_complete = len(files) == len(trainings)
     try:
-        training = file.read_training_rows(seed=0)
-        overlap = count_overlap(config, training)
-        is_random = _digest_training(config, training) != _digest_training(config, file.read_training_rows(seed=1))
+        rows = [file.read_training_rows(seed=0) for file in files]
+        overlap = count_overlap(config, *rows)
+        is_random = any(
+            _digest_training(config, first) != _digest_training(config, file.read_training_rows(seed=1))
+            for file, first in zip(files, rows, strict=True)
+        )
     except SolventError as error:
         cause = str(error).partition("\n")[0].rstrip(".:")
         findings.warnings.append(f"Cannot tell whether the rows of {owner} were also training rows: {cause}.")
@@ -51,20 +57,23 @@ def report_overlap(
             f"Of the {count(len(config.rows), 'row')} of {owner}, {overlap:,} are also among your file's training "
             "rows, and so are not held out."
         )
-    if score and overlap >= NEGLIGIBLE_SHARE * len(config.rows):
+    is_large = overlap >= NEGLIGIBLE_SHARE * len(config.rows)
+    if score and (is_large or (is_complete and not is_random)):
+        findings.known_overlaps.add(score.path)
+    if score and is_large:
         findings.object_to(score.path, OVERLAP, "a score was measured on training rows", sentence)
     elif is_random or overlap:
         findings.warnings.append(sentence)
-    else:
+    elif is_complete:
         findings.established.append(
             f"No row of {owner} has the inputs of a training row of your file, value for value. One that was "
             "preprocessed in another way would not be recognized."
         )
 
 
-def count_overlap(config: EvaluationConfig, training: Rows) -> int:
+def count_overlap(config: EvaluationConfig, *trainings: Rows) -> int:
     """Return how many test rows have the inputs of a training row, whatever their targets. Raises `CannotEvaluate`."""
-    trained = _digest_training(config, training)
+    trained = {digest for training in trainings for digest in _digest_training(config, training)}
     return sum(digest in trained for digest in _digest_rows(config.rows, list(_name_inputs(config).values())))
 
 

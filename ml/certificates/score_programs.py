@@ -165,7 +165,7 @@ def measure(verified: Verified, file: EvaluationFile, data: Path | None, threads
     findings.established.append(f"In the task file's model, the certified weights have {name} {value:.6g} on {rows}.")
     if config.doubt:
         findings.warnings.append(f"On your test rows, {config.doubt}.")
-    report_overlap(findings, config, file)
+    report_overlap(findings, config, [file])
     if config.scorer == CLASSIFICATION:
         return {"accuracy": metrics["accuracy"]}
     loss = metrics.get("loss", metrics.get("mse", math.nan))

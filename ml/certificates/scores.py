@@ -6,7 +6,7 @@ counts as checked only if it is of the reader's rows, and the reader has compute
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
@@ -65,6 +65,8 @@ class ScoreCheck:
     threads: int
     may_defer: bool = False
     """Whether the caller has other evaluations to try, and so must learn of every difference."""
+    trainings: Sequence[EvaluationFile | None] = ()
+    """A script's trainings, as `report_overlap` takes them. Without any, the ``file`` stands for its own."""
 
 
 def confirm_scores(verified: Verified, check: ScoreCheck) -> bool:
@@ -144,7 +146,7 @@ class _Checker:
         if config.doubt:
             findings.warnings.append(f"In {name_score(score)}, {config.doubt}.")
         if check.file is not None:
-            report_overlap(findings, own, check.file, score)
+            report_overlap(findings, own, check.trainings or [check.file], score)
             self._confirm_with_file(score, config)
         is_recomputed = findings.get_claim(score.path).standing is Standing.CHECKED
         if self._from_folder and check.spot_check and (has_library(self._verified) or not is_recomputed):

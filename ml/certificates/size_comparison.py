@@ -2,25 +2,29 @@
 
 from __future__ import annotations
 
-import re
+from bisect import bisect_right
+from collections.abc import Sequence
 from pathlib import Path
 
 from solvent.certificates.claims import TRAINING
 from solvent.certificates.objections import OTHER_TRAINING
-from solvent.certificates.records import Certified
+from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.steps import show_sizes
 from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, DEFAULT_STEPS
 from solvent.ml.certificates.differences import Comparison
+from solvent.ml.certificates.parts import list_steps
+from solvent.ml.certificates.scripts.syntax import Syntax
 from solvent.ml.certificates.shards import measure_shards
 from solvent.ml.certificates.task_compilation import AS_WRITTEN
 from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.ml.training.updates import ENDS
 
-LENGTH = re.compile(rb"steps|epochs", re.IGNORECASE)
-BATCH = re.compile(rb"batch_size|loader", re.IGNORECASE)
+LENGTH = {"STEPS", "EPOCHS", "SOLVENT_STEPS", "SOLVENT_EPOCHS", "max_steps=", "max_epochs=", "num_train_epochs="}
+LENGTH_OF_CALL = {"steps", "epochs"}
+BATCH = {"BATCH_SIZE", "SOLVENT_BATCH_SIZE", "DataLoader", "batch_size=", "per_device_train_batch_size="}
 
 
-def compare_resized(comparison: Comparison, file: Path) -> None:
+def compare_resized(comparison: Comparison, parts: Sequence[SettledTask], file: Path) -> None:
     """Add to the comparison that a task file was compiled with the certified sizes, in place of its own."""
     resized = comparison.bundle
     as_written = resized.folder.with_name(AS_WRITTEN)
@@ -29,6 +33,8 @@ def compare_resized(comparison: Comparison, file: Path) -> None:
         reason = f"The task file has {show_bundle_sizes(own)}, and the folder {show_bundle_sizes(resized)}."
         differs = (own.record.steps != resized.record.steps, own.record.batch_size != resized.record.batch_size)
         _report(comparison, reason, _sets_any(file, own, *differs))
+        if _sets_any(file, own, steps=True, batch_size=False):
+            note_fewer_steps(comparison, count_trained_steps(resized, parts), own)
     else:
         reason = f"The task file does not compile as it is, but it does with {show_bundle_sizes(resized)}."
         _report(comparison, reason, _sets_any(file, None, steps=True, batch_size=True))
@@ -44,6 +50,20 @@ def compare_shard_sizes(comparison: Comparison, certified: Certified, file: Path
         ran = show_sizes(None if ENDS in own.record.scalar_names else steps, steps, shard_batch)
         reason = f"The task file has {show_bundle_sizes(own)}. Each shard ran {ran}."
         _report(comparison, reason, _sets_any(file, own, *differs))
+        if _sets_any(file, own, steps=True, batch_size=False):
+            note_fewer_steps(comparison, bisect_right(own.update_ends, steps), own)
+
+
+def count_trained_steps(bundle: Bundle, parts: Sequence[SettledTask]) -> int:
+    """Return how many of a bundle's optimizer updates the ``parts`` of a training made."""
+    ends = bundle.update_ends
+    return sum(bisect_right(ends, steps.stop) - bisect_right(ends, steps.start) for steps in list_steps(parts))
+
+
+def note_fewer_steps(comparison: Comparison, steps: int, own: Bundle) -> None:
+    """Have the verdict's first line give a training's ``steps``, if the reader's ``own`` has more."""
+    if steps < (planned := len(own.update_ends)):
+        comparison.findings.caveats.append(f"it ran {steps:,} of the {comparison.source}'s {planned:,} steps")
 
 
 def show_bundle_sizes(bundle: Bundle) -> str:
@@ -54,10 +74,12 @@ def show_bundle_sizes(bundle: Bundle) -> str:
 
 
 def _sets_any(file: Path, own: Bundle | None, steps: bool, batch_size: bool) -> bool:
-    """Return whether a file sets one of these sizes. It does not if it never mentions it, and gets the default."""
-    text = file.read_bytes() if file.suffix == ".py" else b""
-    sets_steps = bool(LENGTH.search(text)) or (own is not None and own.record.steps != DEFAULT_STEPS)
-    sets_batch_size = bool(BATCH.search(text)) or (
+    """Return whether a file sets one of these sizes. It does not if its code never names it, and gets the default."""
+    syntax = Syntax(file)
+    names = syntax.list_names()
+    has_length = bool(LENGTH & names or LENGTH_OF_CALL & syntax.list_train_keywords())
+    sets_steps = has_length or (own is not None and own.record.steps != DEFAULT_STEPS)
+    sets_batch_size = bool(BATCH & names) or (
         own is not None and own.record.batch_size != min(DEFAULT_BATCH_SIZE, own.record.samples)
     )
     return (steps and sets_steps) or (batch_size and sets_batch_size)

@@ -149,9 +149,13 @@ def _compare_tensors(comparison: Comparison, verified: Verified, spec: TaskSpec)
         comparison.doubt(f"{UNCONFIRMED}: {OTHER_BASE}, or it rounds otherwise in {show_some(unknown)}. {OTHER_CPU}.")
     elif draws := _list_uploaded_draws(verified.certified, spec, bundle):
         names = sorted({*draws, *differing})
-        comparison.doubt(f"{UNCONFIRMED}: the submitter uploaded other values of {show_some(names)}. {UNSEEDED}.")
+        comparison.doubt(
+            f"{UNCONFIRMED}: the submitter uploaded other values of {show_some(names)}. {UNSEEDED}.", may_lack_seed=True
+        )
     elif differing and differing <= distances.keys():
-        comparison.doubt(f"{UNCONFIRMED}: yours differ in {show_some(sorted(differing))}. {UNSEEDED}.")
+        comparison.doubt(
+            f"{UNCONFIRMED}: yours differ in {show_some(sorted(differing))}. {UNSEEDED}.", may_lack_seed=True
+        )
     else:
         where = f" in {show_some(sorted(differing))}" if differing else ""
         comparison.doubt(f"{UNCONFIRMED}: {OTHER_BASE}, or it is drawn or rounded otherwise{where}. {OTHER_CPU}.")
@@ -219,7 +223,7 @@ def _compare_init(comparison: Comparison, certified: Certified, spec: TaskSpec, 
     distances = dict.fromkeys(own.keys() ^ theirs.keys(), Distance.FAR)
     distances |= {name: _measure(name, own[name], theirs[name]) for name in own.keys() & theirs.keys()}
     if differing := sorted(name for name in distances if distances[name] > Distance.ROUNDING):
-        comparison.doubt(f"{UNCONFIRMED}: yours differ in {show_some(differing)}. {UNSEEDED}.")
+        comparison.doubt(f"{UNCONFIRMED}: yours differ in {show_some(differing)}. {UNSEEDED}.", may_lack_seed=True)
     elif rounded := list(distances.values()).count(Distance.ROUNDING):
         comparison.remarks.append(f"{count(rounded, 'initial tensor')} up to rounding")
 

@@ -51,11 +51,15 @@ class Check:
 
 @dataclass(frozen=True)
 class Doubt:
-    """Why a claim is not confirmed. One that the reader ``is_allowed`` to pass does not change the verdict."""
+    """Why a claim is not confirmed. One that the reader ``is_allowed`` to pass does not change the verdict.
+
+    :ivar summary: A clause for the verdict's first line. Without one, that line names the subject.
+    """
 
     subject: str
     reason: str
     is_allowed: bool = False
+    summary: str = ""
 
 
 @dataclass(frozen=True)

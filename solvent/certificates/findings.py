@@ -94,6 +94,10 @@ class Findings:
     """The subjects that `record_replay` was given."""
     lacks_base: bool = False
     """Whether a replay could not run without tensors that a base model may have."""
+    caveats: list[str] = field(default_factory=list)
+    """Clauses for the verdict's first line that do not change the verdict."""
+    known_overlaps: set[str] = field(default_factory=set)
+    """The paths of the scores whose rows were compared with all training rows of the reader's file."""
 
     @property
     def claims(self) -> list[Claim]:
@@ -158,9 +162,9 @@ class Findings:
         """Record that a check found a claim false."""
         self.record(error.subject or WEIGHTS, Standing.FALSE, str(error))
 
-    def doubt(self, subject: str, reason: str) -> None:
+    def doubt(self, subject: str, reason: str, summary: str = "") -> None:
         """Record why a claim is not confirmed."""
-        self.doubts.append(Doubt(subject, reason))
+        self.doubts.append(Doubt(subject, reason, summary=summary))
 
     def object_to(self, subject: str, name: str, summary: str, reason: str) -> None:
         """Record an `Objection` to a claim."""
@@ -204,6 +208,7 @@ class Findings:
         self.doubts += more.doubts
         self.unreplayed |= more.unreplayed
         self.objections += more.objections
+        self.caveats += more.caveats
 
 
 def describe_training(

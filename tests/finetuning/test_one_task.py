@@ -254,3 +254,15 @@ def test_what_may_stop_or_change_a_training_is_recognised(tmp_path: Path) -> Non
     assert of_lightning(Lit(), ModelCheckpoint(monitor="val_loss"))
     assert of_lightning(Lit(), EarlyStopping("val_loss"))
     assert of_lightning(Hooked())
+
+
+def test_only_the_librarys_own_features_count_as_early_stopping(tmp_path: Path) -> None:
+    def of_lightning(*callbacks: Any) -> bool:
+        return bool(find_loop(lightning.Trainer(max_epochs=1, callbacks=list(callbacks)), Lit()).has_early_stopping())
+
+    assert not find_loop(make(tmp_path, Reporter())).has_early_stopping()
+    assert find_loop(make(tmp_path, EarlyStoppingCallback())).has_early_stopping()
+    assert find_loop(make(tmp_path, load_best_model_at_end=True, **EVERY_TWO)).has_early_stopping()
+    assert not of_lightning(ModelCheckpoint(save_top_k=-1), lightning.Callback())
+    assert of_lightning(ModelCheckpoint(monitor="val_loss"))
+    assert of_lightning(EarlyStopping("val_loss"))

@@ -30,7 +30,8 @@ def compare_programs(report: Report, a: Training, b: Training) -> None:
         _compare_values(report, setting, a.settings.values[setting], b.settings.values[setting])
     # The length of packed rows depends on the batch size, and on which sequences meet in a step.
     is_repacked = is_packed(a.spec.data) and is_packed(b.spec.data) and a.spec.data.fields != b.spec.data.fields
-    if is_repacked or a.spec.data.batch_size != b.spec.data.batch_size:
+    is_reshaped = is_repacked or a.spec.data.batch_size != b.spec.data.batch_size
+    if is_reshaped:
         is_explained = _has_same_loss(a.settings, b.settings, False) and _list_model(a.program) == _list_model(
             b.program
         )
@@ -41,7 +42,12 @@ def compare_programs(report: Report, a: Training, b: Training) -> None:
         has_cause = len(report.causes) > earlier or a.settings.columns != b.settings.columns
         is_explained = has_cause and _has_same_loss(a.settings, b.settings, True)
     if not is_explained:
-        report.add_cause("program", f"the programs of a step differ: {_describe_programs(a.program, b.program)}")
+        is_of_update = not is_reshaped and _has_same_loss(a.settings, b.settings, True)
+        cause = "an option such as the optimizer's differs" if is_of_update else "the model or the loss differs"
+        # With another shape of a batch, the first difference between the programs is only that.
+        if not is_reshaped or _list_model(a.program) != _list_model(b.program):
+            cause += f"; in the programs of a step, {_describe_programs(a.program, b.program)}"
+        report.add_cause("program", cause)
 
 
 def _has_same_loss(a: Settings, b: Settings, has_numbers: bool) -> bool:
@@ -104,7 +110,7 @@ def _describe_programs(a: CheckedProgram, b: CheckedProgram) -> str:
         read_a, read_b = ({source for source in one.program.inputs if source.kind == kind} for one in (a, b))
         names = sorted({source.name for source in read_a ^ read_b})
         if names := [name for name in names if name.startswith(MODEL_PREFIX)] or names:  # before the optimizer's
-            return f"they read other {noun}, or in other shapes: {show_names(names)}"
+            return f"some {noun} have other names or shapes: {show_names(names)}"
     nodes_a, nodes_b = a.program.nodes, b.program.nodes
     for number, (node_a, node_b) in enumerate(zip(nodes_a, nodes_b, strict=False)):
         if node_a.op != node_b.op:
@@ -112,5 +118,5 @@ def _describe_programs(a: CheckedProgram, b: CheckedProgram) -> str:
         if node_a != node_b:
             return f"operation {number:,}, a {quote(node_a.op)}, has other settings or inputs"
     if len(nodes_a) != len(nodes_b):
-        return show_both(count(len(nodes_a), "operation"), f"{len(nodes_b):,}")
-    return "they have the same operations, but other inputs or outputs"
+        return "there are " + show_both(count(len(nodes_a), "operation"), f"{len(nodes_b):,}")
+    return "the same operations have other inputs or outputs"

@@ -144,6 +144,7 @@ def compare_schedules(report: Report, a: Training, b: Training) -> None:
     shared = slice(max(one.first for one in schedules), min(len(one.rows) for one in schedules))
     with np.errstate(all="ignore"):
         _compare_groups(report, *schedules, shared)
+    _compare_dampening(report, *schedules)
     if a.steps == b.steps and not any(cause.subject in OF_THE_BATCHES for cause in report.causes):
         _compare_weights(report, a, *schedules)
     if not report.causes:
@@ -244,6 +245,18 @@ def _show_apart(a: float, b: float) -> tuple[str, str]:
     """Format two numbers without the digits of rounding, unless only those differ."""
     short = f"{a:.6g}", f"{b:.6g}"
     return short if short[0] != short[1] else (f"{a:.9g}", f"{b:.9g}")
+
+
+def _compare_dampening(report: Report, *schedules: _Schedule) -> None:
+    """After SGD's first update, its scalar ``share`` is 1 - dampening."""
+    if not all(one.settings and one.settings.optimizer == "SGD" and len(one.rows) > 1 for one in schedules):
+        return
+    shown = []
+    for one in schedules:
+        shares = {column[one.rows[-1]] for name, column in one.columns.items() if name.partition(".")[0] == "share"}
+        shown.append(" and ".join(f"{round(1 - float(share), 6):g}" for share in sorted(shares)[:3]) or "0")
+    if shown[0] != shown[1]:
+        report.add_cause("dampening", show_both(*shown))
 
 
 def _compare_weights(report: Report, training: Training, a: _Schedule, b: _Schedule) -> None:

@@ -28,12 +28,15 @@ from solvent.ml.certificates.scripts.process import StopScript, run_script
 from solvent.ml.certificates.scripts.scores import ScoreMatcher
 from solvent.ml.certificates.scripts.syntax import Syntax
 from solvent.ml.certificates.scripts.trainings import Attempt, TrainingMatcher, list_trainings
-from solvent.ml.certificates.scripts.working_folder import build_working_folder
+from solvent.ml.certificates.scripts.working_folder import Copies, prepare_script
 from solvent.ml.samples.recording import seeded
 from solvent.ml.submitter.evaluate_call.results import Evaluation
+from solvent.ml.submitter.train_call.user_objects import digest_weights
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.column_names import read_column_names
 from solvent.runtime.errors import SolventError
+
+UNFOLLOWED = "your file could not be run far enough"
 
 
 class ScriptOutcome(NamedTuple):
@@ -54,7 +57,8 @@ def check_script(verified: Verified, options: Options, scratch: Path) -> ScriptO
     :raises InvalidCertificate: A claim is false.
     """
     findings = verified.findings
-    run = _Run(verified, options, scratch)
+    copies: Copies = {}
+    run = _Run(verified, options, scratch, copies)
     failure = run.run()
     trainings = run.trainings
     if run.syntax.notebook and (skipped := run.syntax.notebook.skipped):
@@ -62,7 +66,7 @@ def check_script(verified: Verified, options: Options, scratch: Path) -> ScriptO
     is_trained = has_training(verified.certified)
     attempt = trainings.final or trainings.closest
     if attempt is not None:
-        rebuild = partial(_run_again, verified, options, scratch / "again", trainings.bundles[: attempt.number])
+        rebuild = partial(_run_again, verified, options, scratch / "again", copies, trainings.bundles[: attempt.number])
         excuses = Excuses(circumstance=_find_circumstance(verified, run, attempt, failure), rebuild=rebuild)
         place = run.syntax.locate(run.lines[attempt.number - 1])
         giver = f"the script, up to {place}, gives"
@@ -76,8 +80,8 @@ def check_script(verified: Verified, options: Options, scratch: Path) -> ScriptO
             )
         if run.syntax.has_callbacks:
             findings.warnings.append("No callback ran. The script itself may stop elsewhere, or keep an earlier model.")
-        if run.training is None and run.scores.has_score:
-            findings.warnings.append("The scored rows were not compared with the script's training rows.")
+        if run.scores.has_score and (not run.history or any(rows is None for rows in run.history)):
+            findings.warnings.append("The scored rows were not compared with all of the script's training rows.")
     elif is_trained and trainings.bundles and not failure:
         calls = count(len(trainings.bundles), "call")
         findings.doubt(TRAINING, f"The folder's model was trained further than by the script's {calls}.")
@@ -87,9 +91,9 @@ def check_script(verified: Verified, options: Options, scratch: Path) -> ScriptO
     has_call = bool(trainings.bundles) or run.scores.has_evaluated
     if failure and trainings.final:
         for score in run.scores.pending:
-            findings.doubt(score.path, f"Cannot follow the script to this score: {failure}")
+            findings.doubt(score.path, f"Cannot follow the script to this score: {failure}", UNFOLLOWED)
     elif failure:
-        findings.doubt(TRAINING if is_trained else WEIGHTS, f"Cannot follow the script: {failure}")
+        findings.doubt(TRAINING if is_trained else WEIGHTS, f"Cannot follow the script: {failure}", UNFOLLOWED)
     elif not has_call:
         findings.doubt(
             TRAINING, "The file has no function build(), and calls neither solvent.train nor solvent.evaluate."
@@ -123,9 +127,11 @@ def _find_circumstance(verified: Verified, run: _Run, attempt: Attempt, failure:
     return run.syntax.describe_variation()
 
 
-def _run_again(verified: Verified, options: Options, scratch: Path, bundles: Sequence[Bundle]) -> list[Bundle]:
+def _run_again(
+    verified: Verified, options: Options, scratch: Path, copies: Copies, bundles: Sequence[Bundle]
+) -> list[Bundle]:
     """Return the last of a script's ``bundles``, and what the same call gives in a second run."""
-    run = _Run(replace(verified, findings=Findings(), scores=[]), options, scratch, last_call=len(bundles))
+    run = _Run(replace(verified, findings=Findings(), scores=[]), options, scratch, copies, last_call=len(bundles))
     run.run()
     return [bundles[-1], *run.trainings.bundles[len(bundles) - 1 :]]
 
@@ -135,15 +141,18 @@ class _Run(StandIn):
 
     :ivar lines: The script's line of each call of `solvent.train`.
     :ivar training: The model and rows of the folder's training, unless the script has trained before.
+    :ivar history: The rows of the calls that led to the folder's weights, as `report_overlap` takes them.
     :ivar is_over: Whether the script was stopped.
     """
 
-    def __init__(self, verified: Verified, options: Options, scratch: Path, last_call: int | None = None) -> None:
+    def __init__(
+        self, verified: Verified, options: Options, scratch: Path, copies: Copies, last_call: int | None = None
+    ) -> None:
         assert options.source is not None
-        self._path = options.source.absolute()
+        self._source = options.source.absolute()
+        self._path, self._directory = prepare_script(self._source, options.arguments, verified.folder, scratch, copies)
         self._verified = verified
         self._arguments = options.arguments
-        self._scratch = scratch
         self._last_call = last_call
         self._watch = FolderWatch(verified.folder)
         self._error: Exception | None = None
@@ -153,39 +162,45 @@ class _Run(StandIn):
         self.scores = ScoreMatcher(verified, options, self._path)
         self.lines: list[int] = []
         self.training: EvaluationFile | None = None
+        self.history: list[EvaluationFile | None] = []
+        self._histories: dict[str, list[EvaluationFile | None]] = {}
+        """The same for earlier calls, by the digest of the weights that each has left."""
         self.is_over = False
 
     def run(self) -> str:
         """Run the script. Return why it could not be followed, if so. Raises `InvalidCertificate`."""
         if self.syntax.unreadable:
             return self.syntax.unreadable
-        notebook = self.syntax.notebook
-        if notebook:
-            directory = self._path.parent  # as in Jupyter
-        else:
-            directory = build_working_folder(self._path, self._arguments, self._verified.folder, self._scratch)
-        failure = run_script(notebook or self._path, self._arguments, directory, self, find_threads(self._verified))
+        script = self.syntax.notebook or self._path
+        failure = run_script(script, self._arguments, self._directory, self, find_threads(self._verified))
         self._watch.validate()
         if isinstance(self._error, InvalidCertificate):
             raise self._error
         if self._error is not None:
             return str(self._error) if isinstance(self._error, SolventError) else repr(self._error)
-        return "" if self.is_over else failure
+        return "" if self.is_over else failure.replace(str(self._path.parent), str(self._source.parent))
 
     def train(self, arguments: TrainArguments) -> Any:
         lines = [frame.lineno or 0 for frame in extract_stack() if frame.filename == str(self._path)]
         self.lines.append(lines[-1] if lines else 0)
-        with self._answering(get_model(arguments)):
+        model = get_model(arguments)
+        with self._answering(model):
+            earlier = self._histories.get(digest_weights(model), []) if self._histories else []
             result = self.trainings.answer(arguments)
             self.columns = read_column_names(self.trainings.bundles[-1].folder)
             final = self.trainings.final
-            if final is not None and final.call.arguments is arguments:
-                self.training = _describe_rows(self._path, final) if final.number == 1 else None
+            if final is None:
+                self._histories[digest_weights(model)] = [*earlier, _describe_rows(self._path, arguments)]
+            elif final.call.arguments is arguments:
+                self.history = [*earlier, _describe_rows(self._path, arguments)]
+                self.training = self.history[0] if final.number == 1 else None
+                if len(self.history) < final.number:  # a teacher, or a model of which this one has some layers
+                    self.history.append(None)
         return result
 
     def evaluate(self, configs: Sequence[EvaluationConfig]) -> list[Evaluation]:
         with self._answering(configs[0].model), seeded(0):  # the checks must leave the script's generators alone
-            return self.scores.answer(configs, self.trainings.loaded, self.training)
+            return self.scores.answer(configs, self.trainings.loaded, self.history)
 
     @contextmanager
     def _answering(self, model: Any) -> Iterator[None]:
@@ -212,9 +227,8 @@ class _Run(StandIn):
         return self.scores.has_score and not self.scores.pending and not awaits_training
 
 
-def _describe_rows(path: Path, attempt: Attempt) -> EvaluationFile | None:
+def _describe_rows(path: Path, arguments: TrainArguments) -> EvaluationFile | None:
     """Return a call as a task file would describe it, for its held-out rows and their overlap with the training's."""
-    arguments = attempt.call.arguments
     *built, data = arguments.objects
     if arguments.loop is not None and not is_trainer(built[0]):
         return None
@@ -223,7 +237,7 @@ def _describe_rows(path: Path, attempt: Attempt) -> EvaluationFile | None:
     names["DATA"] = data if validation is None else (data, validation)
     if callable(data) or callable(validation):  # calling it again could give other rows
         return None
-    with suppress(SolventError):
+    with suppress(SolventError), seeded(0):  # the script's generators must stay as they are
         # A script's paths are relative to the working directory.
         return from_built(Path.cwd() / path.name, built[0] if arguments.loop else built, names)
     return None

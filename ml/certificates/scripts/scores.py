@@ -34,7 +34,7 @@ from solvent.runtime.vm.job import DataSource
 
 @dataclass(frozen=True)
 class _EvaluateCall(EvaluationFile):
-    """An evaluation that a script has described already, with the script's training if it had one."""
+    """An evaluation that a script has described already."""
 
     config: EvaluationConfig = field(kw_only=True)
 
@@ -62,11 +62,12 @@ class ScoreMatcher:
         self._may_load = are_files_confirmed(verified.claims)
 
     def answer(
-        self, configs: Sequence[EvaluationConfig], loaded: str, training: EvaluationFile | None
+        self, configs: Sequence[EvaluationConfig], loaded: str, trainings: Sequence[EvaluationFile | None]
     ) -> list[Evaluation]:
         """Return the results of one model's evaluations. Raises `InvalidCertificate` if a score is false.
 
-        :param loaded: The `digest_weights` of the model that the script's ``training`` has left, if it has.
+        :param loaded: The `digest_weights` of the model that the folder's training has left, if it has.
+        :param trainings: Those that led to that model, as `report_overlap` takes them.
         """
         self.has_evaluated = True
         model = configs[0].model
@@ -80,8 +81,10 @@ class ScoreMatcher:
                 confirm_weights(self._verified, file, SCRIPT)
         evaluations = []
         for config, scores in zip(configs, matches, strict=True):
-            call = _EvaluateCall(**vars(training or file), config=config)
-            evaluations.append(self._confirm(scores, call) if scores else _compute(config, self._options.threads))
+            call = _EvaluateCall(**vars(file), config=config)
+            evaluations.append(
+                self._confirm(scores, call, trainings) if scores else _compute(config, self._options.threads)
+            )
         return evaluations
 
     def _find_scores(self, config: EvaluationConfig) -> list[Score]:
@@ -97,11 +100,21 @@ class ScoreMatcher:
         with compiling(self._verified, config, score) as compiled:
             return compiled.is_program_of(score)
 
-    def _confirm(self, scores: list[Score], call: _EvaluateCall) -> Evaluation:
+    def _confirm(
+        self, scores: list[Score], call: _EvaluateCall, trainings: Sequence[EvaluationFile | None]
+    ) -> Evaluation:
         options = self._options
         recomputes = bool(options.replay or not options.spot_check)
         check = ScoreCheck(
-            call, None, options.spot_check, (), recomputes, self._may_load, options.threads, may_defer=True
+            call,
+            None,
+            options.spot_check,
+            (),
+            recomputes,
+            self._may_load,
+            options.threads,
+            may_defer=True,
+            trainings=trainings,
         )
         try:
             confirm_scores(replace(self._verified, scores=scores), check)

@@ -75,6 +75,23 @@ class Syntax:
         adds_one = "add_callback" in map(_name_called, self._parents)
         return adds_one or bool(keywords & {"callbacks", "load_best_model_at_end"})
 
+    def list_names(self) -> set[str]:
+        """Return the names in its code. A keyword, and a dictionary's key, which may become one, end in ``=``."""
+        names = set()
+        for node in self._parents:
+            match node:
+                case ast.Name(id=name) | ast.Attribute(attr=name) | ast.alias(name=name):
+                    names.add(name)
+                case ast.keyword(arg=keyword):
+                    names.add(f"{keyword}=")
+                case ast.Dict(keys=keys):
+                    names |= {f"{key.value!s}=" for key in keys if isinstance(key, ast.Constant)}
+        return names
+
+    def list_train_keywords(self) -> set[str | None]:
+        """Return the keywords of its calls of `solvent.train`."""
+        return {keyword.arg for call in self._list_calls("train") for keyword in call.keywords}
+
     def locate(self, line: int) -> str:
         """Say where a line of the tree is in the file."""
         return self.notebook.locate(line) if self.notebook else f"line {line}"

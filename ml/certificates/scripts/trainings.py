@@ -199,7 +199,7 @@ class TrainingMatcher:
         if program := self._verified.certified.programs.get(spec.program):
             bundle = bundle.with_halves(find_halves(state_layout(check_bytes(program))))
         comparison = Comparison(bundle.with_program(spec.program), SCRIPT)
-        may_stop = call.arguments.loop is not None and call.arguments.loop.may_intervene()
+        may_stop = call.arguments.loop is not None and call.arguments.loop.has_early_stopping()
         if earlier is None:
             base_state = read_base(comparison, spec, self._options.base_file)
             compare_training(comparison, self._verified, parts, base_state, may_stop)
@@ -208,6 +208,7 @@ class TrainingMatcher:
         before = earlier.attempt
         comparison.remarks += before.comparison.remarks
         comparison.findings.warnings += before.comparison.findings.warnings
+        comparison.findings.caveats += before.comparison.findings.caveats
         comparison.findings.objections += before.comparison.findings.objections
         compare_training(comparison, self._verified, parts, earlier.state, may_stop)
         continues_optimizer = call.advances and call.digest_optimizer() == earlier.optimizer

@@ -119,6 +119,12 @@ CASES: dict[str, tuple[dict[str, Any], dict[str, Any], list[str]]] = {
     "nadam": ({"kind": optim.NAdam}, {"betas": (0.8, 0.999)}, ["betas: beta1 is 0.9 in A, 0.8 in B"]),
     "momentum": (SGD, {"momentum": 0.9}, ["momentum: 0 in A, 0.9 in B"]),
     "nesterov": (SGD | {"momentum": 0.9}, {"nesterov": True}, ["nesterov: False in A, True in B"]),
+    "dampening": (SGD | {"momentum": 0.9}, {"dampening": 0.1}, ["dampening: 0 in A, 0.1 in B"]),
+    "model and batch": (
+        {},
+        {"activation": nn.ReLU, "call": {"batch_size": 2}},
+        ["program: the model or the loss differs", "batch size: 4 in A, 2 in B"],
+    ),
     "sgd decay": (SGD, {"weight_decay": 5e-4}, ["weight decay: 0 in A, 0.0005 in B"]),
     "alpha": ({"kind": optim.RMSprop}, {"alpha": 0.9}, ["alpha: 0.99 in A, 0.9 in B"]),
     "frozen": ({}, {"is_frozen": True}, ["frozen weights: only A trains `0.weight`"]),
@@ -167,3 +173,4 @@ def test_what_the_user_changed_is_the_only_cause(train: Train, case: str) -> Non
 def test_a_setting_does_not_hide_another_model(train: Train, change: dict[str, Any]) -> None:
     report = compare_folders(train({}), train(change | {"activation": nn.ReLU}))
     assert [cause.subject for cause in report.causes][1:] == ["program"]
+    assert report.causes[-1].text.startswith("the model or the loss differs; ")

@@ -19,6 +19,7 @@ NOTEBOOKS = [
     ["from __future__ import annotations", "class A:\n    def copy(self) -> A: ...\nresult = A.copy.__annotations__"],
     ["import math\nfrom __future__ import annotations\nx: Later = 1\nresult = x"],
     ["result = 'google.colab' in str(get_ipython())"],
+    ["from IPython import get_ipython\nget_ipython().run_line_magic('pwd', '')\nresult = get_ipython() is None"],
     ["pwd", "ls -la", "# here\nresult = 1", "\nls .\n"],
     ["time x = 3", "result = x"],
     ["def save(x):\n    global result\n    result = x", "save(4)"],

@@ -118,6 +118,11 @@ def check(text: str, *options: object) -> dict[str, Any]:
     return read_verdict(Path("model"), "--task", "shown.py", *REPLAY, *options)
 
 
+def read_reservation(text: str, *options: object) -> tuple[int, str]:
+    Path("shown.py").write_text(text)
+    return read_first_line(Path("model").resolve(), "--task", "shown.py", *REPLAY, *options)
+
+
 @pytest.fixture
 def _elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
@@ -146,10 +151,13 @@ if __name__ == "__main__":
     publish(TASK_FILE + main)
     assert check(TASK_FILE)["ok"]
     assert check(TASK_FILE.replace("DATA, STEPS, BATCH_SIZE = (x, y), 3, 2", "DATA = x, y"))["ok"]
+    mentions = """'STEPS and the loader are yours.'\nDATA, steps = (x, y), torch.linspace(0, 1, steps=2)"""
+    assert check(TASK_FILE.replace("DATA, STEPS, BATCH_SIZE = (x, y), 3, 2", mentions))["ok"]
     longer = TASK_FILE.replace("3, 2", "20, 10")
     (reason,) = check(longer)["unconfirmed"]
     assert reason.startswith("The task file has 20 steps in batches of 10, and the folder 3 steps in batches of 2.")
-    assert check(longer, "--accept", "other-training")["accepted"] == ["other-training"]
+    code, line = read_reservation(longer, "--accept", "other-training")
+    assert (code, "; it ran 3 of the task file's 20 steps; you accepted other-training" in line) == (0, True)
 
 
 @pytest.mark.extended
@@ -161,6 +169,41 @@ def test_another_seed_than_the_task_files_is_another_training() -> None:
     assert check(f"{TASK_FILE}torch.manual_seed(977)")["ok"]
     (reason,) = check(f"{TASK_FILE}torch.manual_seed(5)")["unconfirmed"]
     assert reason.startswith("The task's seed does not follow from the task file's.")
+
+
+@pytest.mark.extended
+@pytest.mark.usefixtures("_elsewhere")
+def test_a_seed_that_may_be_derived_is_named_in_the_first_line() -> None:
+    Path("task.py").write_text(TASK_FILE)
+    arguments = ["task", "run", "task.py", "--seed", str(2**40), "--certify", "model", "--include-data"]
+    assert CliRunner().invoke(solvent, arguments, catch_exceptions=False).exit_code == 0
+    assert read_reservation(f"{TASK_FILE}torch.manual_seed(5)")[1].endswith("may not follow from the task file's")
+
+
+@pytest.mark.extended
+@pytest.mark.usefixtures("_elsewhere")
+def test_the_first_line_says_why_a_script_confirms_nothing() -> None:
+    text = SCRIPT.replace("nn.init.ones_(model.weight), nn.init.zeros_(model.bias)", "")
+    publish(text)
+    start = "Not confirmed: the replay matched, but your file"
+    assert read_reservation(f"1 / 0\n{text}") == (3, f"{start} could not be run far enough")
+    unseeded = read_reservation(text.replace("torch.manual_seed(1)", ""))
+    assert unseeded == (3, f"{start} does not confirm its training, perhaps for lack of a seed")
+
+
+@pytest.mark.extended
+@pytest.mark.usefixtures("_elsewhere")
+@pytest.mark.parametrize(("first", "code"), [(0, 3), (300, 0)])
+def test_a_score_is_compared_with_the_rows_of_every_call(first: int, code: int) -> None:
+    text = f"""{SCRIPT.replace("**terms", "local=True")}
+optimizer = torch.optim.SGD(model.parameters(), lr=0.01)
+solvent.train(model, nn.CrossEntropyLoss(), optimizer, (x[200:300], y[200:300]), steps=2, compare=False, **terms)
+solvent.evaluate(model, (x[{first}:][:50], y[{first}:][:50]), **terms)
+"""
+    publish(text)
+    scope = "Verified: its programs, on its stated inputs, give these files"
+    assert read_reservation(text) == (code, "Not confirmed: a score was measured on training rows" if code else scope)
+    assert read_first_line(Path("model").resolve(), *REPLAY) == (0, f"{scope}; a score may be of training rows")
 
 
 @pytest.mark.extended

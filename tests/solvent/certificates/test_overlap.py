@@ -37,6 +37,6 @@ def test_augmented_training_rows_are_not_called_held_out(
     data = DataLoader(Transformed(*ROWS), 4, shuffle=True), DataLoader(TensorDataset(*ROWS), 4)
     file = EvaluationFile(tmp_path / "task.py", nn.Linear(4, 2), data, True, {}, data)
     findings = Findings()
-    report_overlap(findings, file.describe(), file)
+    report_overlap(findings, file.describe(), [file])
     assert [warning in sentence for sentence in findings.warnings] == [True] * bool(warning)
     assert bool(findings.established) != bool(warning)

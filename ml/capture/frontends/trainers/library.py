@@ -39,6 +39,10 @@ class Library(ABC):
     def may_intervene(self) -> bool:
         """Return whether a callback or hook may stop or change the training, or keep earlier weights than the last."""
 
+    @abstractmethod
+    def has_early_stopping(self) -> bool:
+        """Return whether the library's own early stopping, or its choice of the best checkpoint, is turned on."""
+
     def may_alter_model(self) -> bool:
         """Return whether `replay` may run code of the user's that changes a layer or setting, such as at its end."""
         return True

@@ -81,4 +81,4 @@ def from_loop(
         repeats_trainer = name == "CLIP_NORM" and value == config.clip_norm
         if value is not None and not repeats_trainer:
             raise UnsupportedTrainer(f"{name} cannot be combined with a trainer, which decides that: remove it")
-    return replace(config, may_stop=loop.may_intervene()) if for_verification else config
+    return replace(config, may_stop=loop.has_early_stopping()) if for_verification else config

@@ -182,6 +182,9 @@ class TransformersLoop(LibraryLoop):
     def may_intervene(self) -> bool:
         return has_intervening_code(self.trainer)
 
+    def has_early_stopping(self) -> bool:
+        return bool(list_early_stopping(self.trainer) or self.trainer.args.load_best_model_at_end)
+
     def may_alter_model(self) -> bool:
         return has_users_code(self.trainer)
 

@@ -152,6 +152,9 @@ class LightningLoop(LibraryLoop):
         hooks = list_overridden(self.module, self.library.LightningModule)
         return bool(self.list_local()) or any(is_users_hook(self.module, hook) for hook in hooks)
 
+    def has_early_stopping(self) -> bool:
+        return any(is_kind(self.library, one, DECIDING) and one.monitor for one in self._list_callbacks())
+
     def read_keep_policy(self) -> KeepPolicy:
         return read_keep_policy(self.library, self.module, self._list_callbacks())
 
