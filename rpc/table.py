@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, Protocol, TypeVar, get_args, get_type_hints
 
+from solvent.machine.operator_token import UNSAFE_REFUSAL
 from solvent.rpc.errors import METHOD_NOT_FOUND, UNAVAILABLE, InvalidParameter, InvalidRequest, MethodNotFound, RpcError
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.param_types import SUBSCRIPTION, ParamType, WrongParamType
@@ -118,8 +119,10 @@ class MethodTable:
             close = difflib.get_close_matches(name[:80], self.methods, 1)
             raise MethodNotFound(name, close[0] if close else None)
         if method.unsafe and not allows_unsafe:
-            advice = "run `solvent rpc call` on the node's machine, without a proxy, or see --rpc-methods"
-            raise RpcError(METHOD_NOT_FOUND, f"{name} is unsafe and disabled for this caller; {advice}")
+            advice = (
+                "run this release's `solvent rpc call` on the node's machine, with no proxy, or see --rpc-methods"
+            )
+            raise RpcError(METHOD_NOT_FOUND, f"{name}{UNSAFE_REFUSAL}and disabled for this caller; {advice}")
         arguments = _bind(method, params)
         if method.sees_caller:
             return method.handler(node, *arguments, caller=caller)

@@ -5,7 +5,6 @@ They bond before any task is known, because a task is priced and its audits are 
 
 from __future__ import annotations
 
-import shutil
 import signal
 import time
 from collections import defaultdict
@@ -15,6 +14,7 @@ from typing import Any
 
 from solvent.cli.node.workers import find_account, find_folder
 from solvent.cli.processes import ChildProcesses
+from solvent.machine.disk_reserve import measure_spare_disk
 from solvent.machine.sizes import measure_size
 from solvent.ml.workers.telemetry.status_file import WRITE_SECONDS, read_status
 from solvent.node.own_workers import WHISTLEBLOWER
@@ -60,7 +60,7 @@ class DevWorker:
         """Return the options of ``solvent worker`` with which it starts now."""
         self._began = time.monotonic()
         self._heard_at = time.monotonic()
-        space = shutil.disk_usage(self._chain_folder).free + measure_size(self._folder)
+        space = measure_spare_disk(self._chain_folder) + measure_size(self._folder)
         disk = max(space * OFFERED_PERCENT // 100, LEAST_DISK)
         options = ["--speed", str(PROMISED_GFLOPS), "--max-disk", f"{disk}B"]
         if self.role == WHISTLEBLOWER:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import signal
 import sys
+import time
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from types import FrameType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
@@ -43,6 +44,7 @@ from solvent.runtime.errors import SolventError
 if TYPE_CHECKING:
     from solvent.ml.workers.registration import Offer
     from solvent.ml.workers.service.session import Session, Worker
+    from solvent.ml.workers.telemetry.event_log import EventLog
 
 
 def default_work_dir() -> Path:
@@ -466,7 +468,7 @@ command.add_command(build_check((solver, verifier, whistleblower), default_work_
 
 
 def _serve(role: str, options: dict[str, Any], build: Any) -> None:
-    """Run a worker until it is stopped. Logs the error and exits with 1 if it cannot continue."""
+    """Run a worker until it is stopped. Logs the error and exits if it cannot continue."""
     refuse_windows()
     from solvent.caching import CachingClient
     from solvent.client import Client
@@ -477,9 +479,10 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.ml.workers.service.jobs import ThreadedJobs
     from solvent.ml.workers.service.monitor import Monitor
     from solvent.ml.workers.service.node_wait import NodeWait
+    from solvent.ml.workers.service.second_copy import MachineLock
     from solvent.ml.workers.service.session import Session, claim_folder, run
     from solvent.ml.workers.service.wakeups import Notifications, WakeTimer
-    from solvent.ml.workers.telemetry.event_log import EventLog, format_error
+    from solvent.ml.workers.telemetry.event_log import EventLog
     from solvent.runtime.crypto import to_ss58
 
     require_cluster_options(options)
@@ -496,6 +499,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
         limits = Limits(options["max_memory"] or default_memory(), usable_disk(folder, options["max_disk"]))
         hold_memory(limits.memory)
         cluster = open_cluster(options, f"{role}/{account}", log)
+        machine_lock = MachineLock(role, account, options["url"])  # development chains share their accounts
         with claim_folder(folder), cluster.running() if cluster else nullcontext():
             client = CachingClient(Client(options["url"]))
             reach = take_url_policy(options)
@@ -513,6 +517,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
                 wake_timer=wake_timer,
                 notifications=Notifications(client, jobs.wake),
                 cluster=cluster,
+                machine_lock=machine_lock,
             )
             log.event("started", account=account, url=options["url"], folder=str(folder), jobs=jobs.limit)
             if limits.disk < options["max_disk"]:
@@ -526,7 +531,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
 
                 port = serve_metrics(session, role, options["metrics_port"], options["metrics_host"], monitor)
                 log.event("metrics_served", port=port)
-            with monitor.running():
+            with monitor.running(), closing(machine_lock):
                 # Jobs may take longer to stop than a supervisor waits, so the worker leaves the draw first.
                 run(
                     worker,
@@ -538,9 +543,22 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
             if options.get("no_rejoin"):
                 idle_while_departed(session)
     except (SolventError, OSError) as error:
-        log.warn("failed", error=format_error(error))
-        sys.exit(1)
+        _fail(error, log, stopped, bool(options.get("no_rejoin")))
     log.event("stopped")
+
+
+def _fail(error: Exception, log: EventLog, stopped: Callable[[], bool], is_always_restarted: bool) -> NoReturn:
+    """Log an error and exit. A second copy that would be restarted idles first, until it is told to stop."""
+    from solvent.ml.workers.service.departure import POLL_SECONDS
+    from solvent.ml.workers.service.second_copy import EXIT_STATUS, SecondCopy
+    from solvent.ml.workers.telemetry.event_log import format_error
+
+    log.warn("failed", error=format_error(error))
+    if not isinstance(error, SecondCopy):
+        sys.exit(1)
+    while is_always_restarted and not stopped():
+        time.sleep(POLL_SECONDS)
+    sys.exit(EXIT_STATUS)
 
 
 def _leave_draw(worker: Worker) -> None:

@@ -63,9 +63,10 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     """Register, top up the bond and set the ask, as far as the chain differs from the offer. Return the chain's record.
 
     :raises HasLeft: if the worker is to take no more tasks, and has none.
-    :raises SecondCopy: if another worker keeps changing the offer.
+    :raises SecondCopy: if this worker must give way to another with its account and role.
     """
     record: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
+    session.copy_watch.require_alone(role, record.jobs if record else ())
     supply = session.compute.supply
     offer = _fit_to_cluster(session, supply, offer)
     terms = _build_terms(session, role, offer)
@@ -89,11 +90,11 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     is_overwriting = False
     if record is not None and record.bond and record.capacity:
         on_chain = (_read_terms(session, role), None if limits else own[1], record.price, record.capacity)
-        is_overwriting = session.offer_watch.is_foreign(own, on_chain)
-        if is_overwriting:
-            session.offer_watch.validate_overwrite(session.address, role, bool(record.jobs))
+        is_overwriting = session.copy_watch.is_foreign(own, on_chain)
+        if is_overwriting and not session.copy_watch.may_overwrite(role, record.jobs):
+            return record
     updated = _state_offer(session, record, offer, terms, limits, is_paused_by_chain)
-    session.offer_watch.on_stated(own, is_overwriting)
+    session.copy_watch.on_stated(own, is_overwriting)
     return updated
 
 

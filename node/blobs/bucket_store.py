@@ -71,13 +71,13 @@ class BucketStore(BlobStore):
 
     # --- what a `BlobStore` does differently
 
-    def limit(self) -> int:
+    def limit(self, purpose: Purpose = Purpose.PAID) -> int:
         return self.capacity
 
     def _free_space(self, size: int, target: Path, purpose: Purpose, uploader: str) -> None:
         # Blobs arrive on the disk. Evicting would not help there, since most others are only in the bucket.
-        if (shortfall := size - self._measure_spare_disk()) > 0:
-            raise explain_full_disk(size, shortfall)
+        if size > self._measure_spare_disk(purpose):
+            raise explain_full_disk(size)
         super()._free_space(size, target, purpose, uploader)
 
     def _accept(self, arrived: Path, root: bytes, size: int, owner: str) -> None:

@@ -14,13 +14,13 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import shutil
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator, Mapping
 from pathlib import Path
 
 import trio
 
+from solvent.machine.disk_reserve import measure_spare_disk
 from solvent.node.blobs.errors import BlobBusy, BlobOffsetMismatch, BlobQuotaExceeded, BlobTooLarge, BlobUnavailable
 from solvent.node.blobs.eviction import CACHED, RELEASED, Entry, EvictionPolicy, Purpose
 from solvent.node.blobs.incomplete import UNITS_SUFFIX, PartialBlob, Upload, read_pieces
@@ -32,14 +32,12 @@ OWNER_SUFFIX = ".owner"
 """The suffix of the file with a blob's owner. Its modification time is `Entry.offered_at`."""
 OFFERS_SUFFIX = ".offers"
 """The suffix of the file with `Entry.later_offers` as JSON, if there are any."""
-DATABASE_RESERVE = 1024**3
-"""The free bytes that blobs leave on their disk for the chain's database; on a small disk, a quarter of its size."""
 
 
-def explain_full_disk(size: int, shortfall: int) -> BlobQuotaExceeded:
-    """Return the refusal of a blob of ``size`` bytes, of which ``shortfall`` do not fit on the disk."""
+def explain_full_disk(size: int) -> BlobQuotaExceeded:
+    """Return the refusal of a blob of ``size`` bytes that does not fit on the disk."""
     return BlobQuotaExceeded(
-        f"the blob cannot be stored: No space left on device, which lacks {shortfall} of its {size} bytes beside the "
+        f"the blob cannot be stored: No space left on device, which has no room for {size} bytes beside the "
         "database's reserve; wait for open tasks to end, or free space on the node's disk"
     )
 
@@ -127,19 +125,22 @@ class BlobStore:
         fetched = sum(partial_blob.size for partial_blob in self._partial_blobs.values())
         return stored + arriving + fetched + sum(self._abandoned_blobs(self._incoming, self._fetching).values())
 
-    def limit(self) -> int:
-        """Return the most bytes that the store may hold now."""
-        on_disk = max(self.used() + self._measure_spare_disk(), 0)
+    def limit(self, purpose: Purpose = Purpose.PAID) -> int:
+        """Return the most bytes that the store may hold now. What is owed may take most of the database's reserve."""
+        on_disk = max(self.used() + self._measure_spare_disk(purpose), 0)
         return on_disk if self.follows_disk else min(self.capacity, on_disk)
 
-    def _measure_spare_disk(self) -> int:
+    def is_limited_by_disk(self, purpose: Purpose = Purpose.PAID) -> bool:
+        """Return whether the free disk space sets the `limit`, and not the capacity."""
+        return self.follows_disk or self.limit(purpose) < self.capacity
+
+    def _measure_spare_disk(self, purpose: Purpose) -> int:
         """Return the free bytes beyond the database's reserve, once all arriving blobs are whole. May be negative."""
-        disk = shutil.disk_usage(self.folder)
         unwritten = sum(upload.size - upload.offset for upload in self._uploads.values())
         for path in self._fetching.iterdir():  # these files are sparse
             status = path.stat()
             unwritten += max(status.st_size - 512 * status.st_blocks, 0)
-        return disk.free - min(DATABASE_RESERVE, disk.total // 4) - unwritten
+        return measure_spare_disk(self.folder, purpose is Purpose.OWED) - unwritten
 
     def quota(self) -> int:
         """Return the most bytes that one account may be charged."""
@@ -165,7 +166,7 @@ class BlobStore:
     def _measure_space(self, purpose: Purpose, held: set[bytes]) -> int:
         staying = self._entries.keys() - self._list_evictable(purpose, CACHED, held)
         arriving = sum(upload.size for upload in self._uploads.values())
-        return self.limit() - arriving - sum(self._entries[root].size for root in staying)
+        return self.limit(purpose) - arriving - sum(self._entries[root].size for root in staying)
 
     def reserve(self, key: bytes, blobs: Collection[tuple[bytes, int]]) -> None:
         """Reserve space for these (root, size), instead of what was reserved for the session ``key`` before."""
@@ -275,8 +276,13 @@ class BlobStore:
             return
         evictable = self._list_evictable(purpose, uploader, self._held())
         shortfall = missing - sum(self._entries[root].size for root in evictable)
-        if shortfall > 0 and (self.follows_disk or limit < self.capacity):
-            raise explain_full_disk(size, shortfall)
+        if shortfall > 0 and purpose is Purpose.OWED:  # evicting cannot keep the database's reserve whole
+            borrowed = self.limit(purpose) - limit
+            limit += borrowed
+            missing -= borrowed
+            shortfall -= borrowed
+        if shortfall > 0 and self.is_limited_by_disk(purpose):
+            raise explain_full_disk(size)
         if shortfall > 0:
             raise BlobQuotaExceeded(
                 f"no room for {size} bytes: the store keeps at most {limit}, which is {shortfall} too few; "

@@ -18,6 +18,7 @@ from typing import NamedTuple
 import trio
 
 from solvent.chain.author import Signer
+from solvent.node.blobs.eviction import Purpose
 from solvent.node.blobs.holder import BlobHolder, HoldingNode
 from solvent.runtime.pallets import blobs, disputes, system, tasks
 from solvent.runtime.pallets.blobs import Item, Seat
@@ -101,8 +102,10 @@ class ValidatorHolder(BlobHolder):
                 scope.cancel()
         for demand in demands:
             if demand.size > capacity and demand.placement not in self._waiting:
-                text = "Demanded state %s needs %d bytes, and the blob store has room for %d; raise --blob-capacity."
-                logger.warning(text, demand.placement.hex(), demand.size, max(capacity, 0))
+                text = "Demanded state %s needs %d bytes, and the blob store has room for %d; %s."
+                is_disk_full = self._node.blobs.is_limited_by_disk(Purpose.OWED)
+                remedy = "free space on its disk" if is_disk_full else "raise --blob-capacity"
+                logger.warning(text, demand.placement.hex(), demand.size, max(capacity, 0), remedy)
         self._waiting = {demand.placement for demand in demands}.difference(admitted)
         return admitted
 

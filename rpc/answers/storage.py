@@ -17,7 +17,7 @@ class BlobQuotaJson(TypedDict):
       free.
     - ``covered`` is how much of the planned upload (the parameter ``roots`` of `blobs_quota`) is already counted, and
       so needs no more quota or room.
-    - ``followsDisk`` is true if the free disk space sets both limits.
+    - ``followsDisk`` is true if the free disk space limits the account's uploads.
     """
 
     quota: int

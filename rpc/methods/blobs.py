@@ -55,13 +55,16 @@ def get_quota(node: NodeView, account: bytes, roots: list[bytes] | None) -> Blob
     """Return how much an account or proxy key may upload to this node. ``roots`` are the blobs that the account plans
     to upload."""
     store = node.blobs
+    quota = store.quota()
+    used = store.charged(to_ss58(account))
+    room = store.room()
     return {
-        "quota": store.quota(),
-        "used": store.charged(to_ss58(account)),
+        "quota": quota,
+        "used": used,
         "capacity": store.limit(),
-        "room": store.room(),
+        "room": room,
         "covered": store.covered(roots or ()),
-        "followsDisk": store.follows_disk,
+        "followsDisk": store.follows_disk or (room < quota - used and store.is_limited_by_disk()),
     }
 
 

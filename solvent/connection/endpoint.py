@@ -14,7 +14,7 @@ import httpx
 from solvent.connection.http_proxy import find_http_proxy
 from solvent.connection.tls import choose_tls_context
 from solvent.errors import RATE_LIMITED, BadAddress, BadAnswer, RateLimited, rpc_error
-from solvent.machine.operator_token import TOKEN_HEADER, fetch_token
+from solvent.machine.operator_token import TOKEN_HEADER, UNSAFE_REFUSAL, fetch_token
 from solvent.pacing import WINDOW_SECONDS, Pacer
 from solvent.terminal import get_logger
 
@@ -142,7 +142,7 @@ def _is_for_operator(answer: dict[str, Any]) -> bool:
     error = answer.get("error")
     if not isinstance(error, dict):
         return False
-    return error.get("code") == RATE_LIMITED or " is unsafe " in str(error.get("message"))
+    return error.get("code") == RATE_LIMITED or UNSAFE_REFUSAL in str(error.get("message"))
 
 
 def require_node(response: httpx.Response) -> None:

@@ -12,6 +12,8 @@ import sys
 from contextlib import suppress
 
 TOKEN_HEADER = "Solvent-Operator"
+UNSAFE_REFUSAL = " is unsafe "
+"""What follows a method's name in its refusal. Released clients fetch the token on these words, so they must stay."""
 TOKEN_BYTES = 32
 ASK_SECONDS = 5.0
 _ADDRESSES = {"localhost": ("127.0.0.1", "::1"), "0.0.0.0": ("127.0.0.1",)}

@@ -142,7 +142,7 @@ def test_a_result_that_may_be_mapped_is_mapped_unless_the_disk_is_full(
         write_pieces(kept_folder() / TASK.hex() / f".{stored.blob.hex()}.0", [b"of a killed download"])
         is_full = disk != "free"
         if disk == "full":
-            monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=len(file) - 1))
+            monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(total=0, free=len(file) - 1))
         if is_full:
             assert results._CachedBlobs(client, TASK, stores_downloads=True).get_blob(end.manifest)
             monkeypatch.setattr(atomic_files, "_write_sparsely", refuse)

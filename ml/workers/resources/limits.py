@@ -11,7 +11,6 @@ can still be disputed, and are slower only while the system has to page them.
 
 from __future__ import annotations
 
-import shutil
 import sys
 import threading
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -20,6 +19,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from solvent.machine.atomic_files import write_atomically
+from solvent.machine.disk_reserve import measure_spare_disk
 from solvent.machine.resources import available_memory, total_memory
 from solvent.ml.exact.spilling import SPILL_FOLDER
 from solvent.ml.workers.resources.task_folders import (
@@ -123,7 +123,7 @@ def default_memory() -> int:
 def usable_disk(folder: Path, limit: int) -> int:
     """Return the ``limit``, or the space for a worker's folder if that is less. That is rounded down by up to a
     quarter, or it would change at every start, and declaring it costs a fee."""
-    available = shutil.disk_usage(folder).free + Reservations(folder, Limits(0, limit)).used_disk()
+    available = max(measure_spare_disk(folder) + Reservations(folder, Limits(0, limit)).used_disk(), 0)
     if available >= limit:
         return limit
     dropped_bits = max(available.bit_length() - 3, 0)  # keep the three leading bits
@@ -342,7 +342,7 @@ class Reservations:
                     idle.append((path.stat().st_mtime, path, _size(path)))
         # Other programs may have filled the disk since the limit was chosen.
         self.folder.mkdir(parents=True, exist_ok=True)
-        limit = min(self.limits.disk, shutil.disk_usage(self.folder).free + self.used_disk())
+        limit = min(self.limits.disk, max(measure_spare_disk(self.folder) + self.used_disk(), 0))
         cause = "" if limit == self.limits.disk else f"the space that is left on the disk of {self.folder}"
         if reserved + need.disk > limit:
             raise NoRoom("disk", need.disk, reserved, limit, len(self.held), cause)

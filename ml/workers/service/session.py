@@ -29,7 +29,7 @@ from solvent.ml.workers.resources.gpus import open_compute
 from solvent.ml.workers.resources.limits import UNLIKELY_REACHED, Limits, Reservations
 from solvent.ml.workers.service.jobs import Jobs, ThreadedJobs
 from solvent.ml.workers.service.retention import Sweeper, awaits_finality
-from solvent.ml.workers.service.second_copy import OfferWatch, SecondCopy
+from solvent.ml.workers.service.second_copy import CopyWatch, MachineLock, SecondCopy
 from solvent.ml.workers.service.wakeups import Notifications, WakeTimer
 from solvent.ml.workers.telemetry.event_log import EventLog, format_error
 from solvent.ml.workers.telemetry.metrics import Metrics, PendingCall
@@ -121,14 +121,16 @@ class Session:
     """The node's notifications. Without them, the worker polls for new blocks."""
     cluster: Compute | None = None
     """The machines that compute for it, if its own process does not."""
+    machine_lock: MachineLock | None = None
+    """What only one worker of this account, role and node can hold on a machine."""
 
     @cached_property
     def secrecy(self) -> Secrecy:
         return Secrecy()
 
     @cached_property
-    def offer_watch(self) -> OfferWatch:
-        return OfferWatch()
+    def copy_watch(self) -> CopyWatch:
+        return CopyWatch(self.folder, self.address, self.log, self.machine_lock)
 
     @cached_property
     def reservations(self) -> Reservations:

@@ -51,6 +51,7 @@ SENTENCES: dict[str, str | tuple[str, ...]] = {
     "rules_declared": "Declared support for runtime version {version}.",
     "runtime_outdated": "The network's {reason}.",
     "offer_not_updated": "Finishing the jobs at hand, but the offer on chain is out of date: {reason}",
+    "second_copy": "Two copies are at work: {reason}. {advice}.",
     "ask_paused": "Taking no new jobs: {reason}",
     "overcommitted": "Lower an option: {reason}.",
     "gpu_failed": "Task {task} continues on the CPU: {error}",

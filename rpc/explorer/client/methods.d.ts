@@ -1051,7 +1051,7 @@ export interface Blob { root: string; size: string }
  * tasks and recent uploads fill. - `capacity` is the limit for all accounts together. `room` is what their open tasks
  * and recent uploads leave free. - `covered` is how much of the planned upload (the parameter `roots` of
  * `blobs_quota`) is already counted, and so needs no more quota or room. - `followsDisk` is true if the free disk
- * space sets both limits.
+ * space limits the account's uploads.
  */
 export interface BlobQuota { quota: number; used: number; capacity: number; room: number; covered: number; followsDisk: boolean }
 

@@ -68,6 +68,21 @@ def test_uploads_and_fetches_together_leave_a_reserve_for_the_database(
     assert blobs.size(tensor_root(bytes(100_000))) == 100_000, "nothing is evicted in vain"
 
 
+def test_what_is_owed_may_take_the_reserve_down_to_a_floor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    disk = SimpleNamespace(total=2**40, free=900 * 2**20)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: disk)
+    blobs = BlobStore(tmp_path, 10**9, 10**9, is_owing=lambda owner: owner == "solver")
+    assert (blobs.room(), blobs.reservable(), blobs.is_limited_by_disk()) == (0, (900 - 64) * 2**20, True)
+    with pytest.raises(BlobQuotaExceeded, match="no room for 4 bytes"):
+        put(blobs, b"data", "alice")
+    put(blobs, b"state", "solver")
+    disk.free = 64 * 2**20
+    with pytest.raises(BlobQuotaExceeded, match="free space on the node's disk"):
+        put(blobs, b"another state", "solver")
+    disk.free = 2**39
+    assert not blobs.is_limited_by_disk()
+
+
 def test_blobs_are_found_again_after_a_restart_with_their_owner(tmp_path: Path) -> None:
     root = put(store(tmp_path), b"hello", "alice")
     again = store(tmp_path)

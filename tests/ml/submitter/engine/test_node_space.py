@@ -127,7 +127,7 @@ def test_a_round_waits_while_unsettled_ones_take_its_room(
 def test_a_development_chain_follows_its_disk_unless_it_is_given_a_capacity(options: tuple[str, ...]) -> None:
     with dev_process("--tmp", "--quiet", *options) as (_, url), Client(url) as client:
         quota = read_quota(client.call, account(SUBMITTER))
-    assert quota.follows_disk == (not options)
+    assert quota.follows_disk == (not options or quota.room < quota.quota)
     assert (quota.quota == 10 * 1024**3) == bool(options)
 
 

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from solvent.client import BlobFailed
+from solvent.machine.disk_reserve import DATABASE_RESERVE
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.training.tensors import samples_layout
@@ -25,7 +26,6 @@ from solvent.ml.workers.resources.limits import (
     compute_need,
     usable_disk,
 )
-from solvent.ml.workers.service.second_copy import IDLE_LIMIT, NEWCOMER_LIMIT, SecondCopy
 from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.codec import replace
@@ -211,7 +211,7 @@ def test_a_worker_that_was_stopped_asks_for_tasks_again_with_other_limits_and_a_
 def test_a_task_is_refused_if_another_program_has_filled_the_disk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=1000))
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(total=2**40, free=DATABASE_RESERVE + 1000))
     reservations = Reservations(tmp_path, Limits(memory=10**6, disk=10**6))
     reservations.admit(b"a" * 32, Need(0, 600))
     with pytest.raises(TaskRefused, match="left on the disk"):
@@ -232,28 +232,14 @@ def test_an_integrated_gpus_memory_counts_against_the_limit(tmp_path: Path) -> N
     assert reservations.reserved_memory() == 0
 
 
-def test_the_later_of_two_copies_of_a_worker_stops(tmp_path: Path) -> None:
-    market = Market(tmp_path)
-    first, second = (market.session("//Solver1", "solver", Limits(2**30, 2**30), "honest") for _ in range(2))
-    refresh_registration(first, "solver", Offer(10, BOND))
-    for _ in range(NEWCOMER_LIMIT):
-        refresh_registration(second, "solver", Offer(10, BOND, max_window=10**6))
-        refresh_registration(first, "solver", Offer(10, BOND))
-    nonce = market.chain.read(system.NONCES, first.account)
-    with pytest.raises(SecondCopy, match="another solver"):
-        refresh_registration(second, "solver", Offer(10, BOND, max_window=10**6))
-    assert market.chain.read(system.NONCES, first.account) == nonce
-    for price in range(11, 13 + IDLE_LIMIT):  # its own changes do not count
-        refresh_registration(first, "solver", Offer(price, BOND))
-
-
 def test_a_disk_with_less_space_than_the_limit_is_the_limit_and_small_changes_do_not_move_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def usable(free: int, limit: int) -> int:
-        monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=free))
+        monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(total=2**40, free=DATABASE_RESERVE + free))
         return usable_disk(tmp_path, limit)
 
     put(tmp_path, 1, 1000, age=1)
     assert usable(9_000, 10_000) == 10_000, "what it has stored itself counts as room"
     assert usable(21 * 2**30, 64 * 2**30) == usable(23 * 2**30, 64 * 2**30) == 20 * 2**30
+    assert usable(-5_000, 10_000) == 0
