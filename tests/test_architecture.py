@@ -34,6 +34,7 @@ SHARED = (
     "solvent.formats.model_format",
     "solvent.formats.state_files",
     "solvent.machine.atomic_files",
+    "solvent.machine.disk_reserve",
     "solvent.machine.file_locks",
     "solvent.machine.operator_token",
     "solvent.terminal",
