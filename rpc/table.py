@@ -119,9 +119,7 @@ class MethodTable:
             close = difflib.get_close_matches(name[:80], self.methods, 1)
             raise MethodNotFound(name, close[0] if close else None)
         if method.unsafe and not allows_unsafe:
-            advice = (
-                "run this release's `solvent rpc call` on the node's machine, with no proxy, or see --rpc-methods"
-            )
+            advice = "run this release's `solvent rpc call` on the node's machine, with no proxy, or see --rpc-methods"
             raise RpcError(METHOD_NOT_FOUND, f"{name}{UNSAFE_REFUSAL}and disabled for this caller; {advice}")
         arguments = _bind(method, params)
         if method.sees_caller:
