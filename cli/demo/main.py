@@ -9,7 +9,7 @@ import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
 from shlex import quote
 from typing import TYPE_CHECKING, Any
@@ -187,7 +187,8 @@ def write_certificate(demo: DemoEnvironment, task_id: bytes) -> None:
     from solvent.ml.submitter.tasks.results import fetch_trained, write_folder
     from solvent.ml.submitter.tasks.task_files import open_compiled
 
-    with Client(demo.url) as client:
+    # The submitter prints what the folder publishes, and with --json stdout holds only the document.
+    with Client(demo.url) as client, redirect_stdout(sys.stderr):
         trained = fetch_trained(client, task_id, open_compiled(demo.folder / "bundle"))
         write_folder(client, trained, demo.output / CERTIFIED, include_data=True, discards_earlier=demo.owns_output)
 
