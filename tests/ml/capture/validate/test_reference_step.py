@@ -190,7 +190,7 @@ def test_random_tensors_that_never_train_are_kept(tmp_path: Path) -> None:
     with noting_origins():
         model = Projected()
     data = torch.rand(16, 40, generator=RANDOM) / 40, torch.arange(16) % 2
-    first = first_tensors(compiled(tmp_path, model, data, nn.CrossEntropyLoss()))
+    first = first_tensors(compiled(tmp_path, model, data, nn.CrossEntropyLoss(), reinitialize=True))
     own = {**dict(model.named_parameters()), **dict(model.named_buffers())}
     assert {name for name in own if not torch.equal(own[name], first[name])} == {"head.weight", "head.bias"}
 
