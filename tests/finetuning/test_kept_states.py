@@ -377,6 +377,7 @@ def test_lightning_keeps_and_repeats_alike(
     saving: dict[str, Any], kept: list[int], notebook: Notebook, local_training: mock.Mock
 ) -> None:
     def fit(folder: str, train: Callable[..., Any]) -> Any:
+        torch.manual_seed(0)  # an unseeded call is not repeated within one process
         callbacks = [ModelCheckpoint(folder, monitor="error", **saving), EarlyStopping("error", patience=2)]
         trainer = lightning.Trainer(max_epochs=PARTS, callbacks=callbacks, accelerator="cpu")
         loaders: list[Any] = [DataLoader(build_rows(target)) for target in (9.0, 1.65)]  # type: ignore[arg-type]
