@@ -19,9 +19,9 @@ from solvent.ml.certificates.task_compilation import AS_WRITTEN
 from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.ml.training.updates import ENDS
 
-LENGTH = {"STEPS", "EPOCHS", "SOLVENT_STEPS", "SOLVENT_EPOCHS", "max_steps=", "max_epochs=", "num_train_epochs="}
+LENGTH = {"STEPS", "EPOCHS", "max_steps=", "max_epochs=", "num_train_epochs="}
 LENGTH_OF_CALL = {"steps", "epochs"}
-BATCH = {"BATCH_SIZE", "SOLVENT_BATCH_SIZE", "DataLoader", "batch_size=", "per_device_train_batch_size="}
+BATCH = {"BATCH_SIZE", "DataLoader", "batch_size=", "per_device_train_batch_size="}
 
 
 def compare_resized(comparison: Comparison, parts: Sequence[SettledTask], file: Path) -> None:
@@ -76,7 +76,7 @@ def show_bundle_sizes(bundle: Bundle) -> str:
 def _sets_any(file: Path, own: Bundle | None, steps: bool, batch_size: bool) -> bool:
     """Return whether a file sets one of these sizes. It does not if its code never names it, and gets the default."""
     syntax = Syntax(file)
-    names = syntax.list_names()
+    names = {name.removeprefix("SOLVENT_") for name in syntax.list_names()}
     has_length = bool(LENGTH & names or LENGTH_OF_CALL & syntax.list_train_keywords())
     sets_steps = has_length or (own is not None and own.record.steps != DEFAULT_STEPS)
     sets_batch_size = bool(BATCH & names) or (

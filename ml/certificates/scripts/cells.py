@@ -6,11 +6,13 @@ import ast
 import builtins
 import keyword
 import re
-from contextlib import suppress
+import sys
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from functools import cache
 from typing import Any
 
+import IPython
 from IPython.core import magics
 from IPython.core.alias import default_aliases
 from IPython.core.inputtransformer2 import TransformerManager, leading_empty_lines
@@ -18,7 +20,7 @@ from IPython.core.splitinput import LineInfo
 from IPython.utils.capture import CapturedIO
 from IPython.utils.text import SList
 
-from solvent.ml.patching import do_nothing
+from solvent.ml.patching import assigning, do_nothing
 
 PYTHON_CELL = re.compile(r"%%(time|capture)(\s|$)")
 """The cell magics that run their cell once, as Python."""
@@ -37,6 +39,10 @@ class Shell:
     def __init__(self, namespace: dict[str, Any]) -> None:
         self.user_ns = namespace
         self.config: dict[str, Any] = {}
+
+    def answering_imports(self) -> AbstractContextManager[None]:
+        """Have ``IPython.get_ipython`` return this to the cells. A library would take it for a whole shell."""
+        return assigning(IPython, get_ipython=lambda: self if sys._getframe(1).f_globals is self.user_ns else None)
 
     def getoutput(self, *_: Any, **__: Any) -> Any:
         """Stand in for ``lines = !command``."""

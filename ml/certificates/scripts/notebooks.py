@@ -19,7 +19,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from solvent.ml.patching import assigning, assigning_by_setattr, do_nothing
+from solvent.ml.patching import assigning_by_setattr, do_nothing
 from solvent.text_files import UnreadableFile, read_text_file
 
 if TYPE_CHECKING:
@@ -126,25 +126,18 @@ class Notebook:
 
     def run(self) -> None:
         """Run the cells in order, in a new ``__main__``. As its author did, pass over an error that a cell shows."""
-        import IPython
-
         from solvent.ml.certificates.scripts.cells import Shell
 
         name = str(self.path)
         module = ModuleType("__main__")
         shell = Shell(vars(module))
-
-        def get_ipython() -> Shell | None:
-            # A library such as Matplotlib would take the stand-in for a whole shell.
-            return shell if sys._getframe(1).f_globals is vars(module) else None
-
         # Tracebacks and `inspect` would otherwise show the file's JSON.
         linecache.cache[name] = (0, None, [f"{line}\n" for line in self.lines], name)
         with ExitStack() as stack:
             stack.callback(sys.modules.update, __main__=sys.modules["__main__"])
             sys.modules["__main__"] = module
             stack.enter_context(assigning_by_setattr(builtins, "get_ipython", lambda: shell))
-            stack.enter_context(assigning(IPython, get_ipython=get_ipython))
+            stack.enter_context(shell.answering_imports())
             stack.enter_context(assigning_by_setattr(builtins, "display", do_nothing))
             runner = asyncio.Runner()
             stack.callback(runner.close)
