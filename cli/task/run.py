@@ -69,7 +69,7 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
     task with the same --seed, and the same command resumes a killed run. It takes no warm start.
     """
     from solvent.ml.exact.devices import open_backend
-    from solvent.ml.submitter.inputs.embedded_tensors import require_no_rows
+    from solvent.ml.submitter.inputs.embedded_tensors import require_no_rows, upload_rows
     from solvent.ml.submitter.local.run import DIGEST, show_digest
 
     seed = options.pop("seed")
@@ -89,6 +89,7 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
     ):
         require_accepted(bundle.refusals, accepted)
         if folder is not None:
+            bundle = bundle if program.is_dir() else upload_rows(bundle)  # the user's folder is not changed
             require_no_rows(bundle, is_private=False, include_data=include_data)
         seed = (bundle.seed or 0) if seed is None else seed
         bundle, course = choose_local_start(url, bundle, start)

@@ -29,7 +29,7 @@ from solvent.ml.certificates.reader_base import list_cached, list_weights
 from solvent.ml.certificates.rounding import Distance, measure_distance
 from solvent.ml.certificates.sample_comparison import OTHER_CPU
 from solvent.ml.exact.executor import Executor
-from solvent.ml.submitter.inputs.embedded_tensors import upload_embedded
+from solvent.ml.submitter.inputs.embedded_tensors import upload_embedded, upload_rows
 from solvent.ml.training import compiler_version
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
@@ -69,11 +69,12 @@ def has_reinitialized(verified: Verified, spec: TaskSpec, explicit: Collection[s
 
 
 def as_submitted(certified: Certified, spec: TaskSpec, bundle: Bundle) -> Bundle:
-    """Return a bundle that uploads the small weights which a private task uploaded. Its folder is changed."""
+    """Return a bundle that uploads the small tensors which a task kept out of its program. Its folder is changed."""
     init = certified.programs.get(spec.init_program)
-    if init is None or not any(task.is_private for task in certified.lineage.values()):
+    if init is None:
         return bundle
-    return upload_embedded(bundle, only={name for name, _, _ in check_bytes(init).start_state})
+    upload = upload_embedded if any(task.is_private for task in certified.lineage.values()) else upload_rows
+    return upload(bundle, only={name for name, _, _ in check_bytes(init).start_state})
 
 
 def compare_start(comparison: Comparison, verified: Verified, spec: TaskSpec) -> None:

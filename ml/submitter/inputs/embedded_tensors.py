@@ -1,7 +1,8 @@
 """The tensors that programs spell out number by number. Programs are public, on a chain and in a certificate.
 
-The init program embeds a model's small tensors. A private task uploads these instead, which encrypts them. The training
-program embeds the tensors that a step reads from outside the model. Nothing can hide those, so they are refused.
+The init program embeds a model's small tensors. A private task uploads these instead, which encrypts them, and any
+call uploads those that have rows of its data. The training program embeds the tensors that a step reads from outside
+the model. Nothing can hide those, so they are refused.
 """
 
 from __future__ import annotations
@@ -62,6 +63,22 @@ def upload_embedded(bundle: Bundle, only: Collection[str] | None = None) -> Bund
     return moved
 
 
+def upload_rows(bundle: Bundle, only: Collection[str] | None = None) -> Bundle:
+    """Do as `upload_embedded` for the tensors that have rows of the data. A certificate then has only their roots."""
+    names = [name for name in _list_embedded_rows(bundle) if only is None or name in only]
+    return upload_embedded(bundle, names) if names else bundle
+
+
+def _list_embedded_rows(bundle: Bundle) -> list[str]:
+    """Return the state names of the model's tensors that the init program embeds, and that have rows of the data."""
+    if not bundle.record.init or not bundle.data_file.exists():
+        return []
+    wide = bundle.with_halves({})
+    names = {tensor.state for tensor in wide.record.model_tensors} - wide.scalar_bounds.keys()
+    embedded = _read_embedded(check_bytes(wide.record.init), names)
+    return [name for name, array in embedded.items() if _has_rows(array.ravel(), bundle)]
+
+
 def _read_embedded(init: CheckedProgram, names: set[str]) -> Tensors:
     """Return those of the named tensors that are no mere pattern, such as zeros, a range or a triangle of ones."""
     listed = set[int]()
@@ -93,17 +110,26 @@ def require_no_constants(bundle: Bundle) -> None:
 
 
 def require_no_rows(bundle: Bundle, is_private: bool, include_data: bool) -> None:
-    """Raise `InvalidRequest` if the certificate of a local run would publish samples with its training program."""
+    """Raise `InvalidRequest` if the certificate of a local run would publish samples with its programs."""
     if is_private:
         require_no_constants(bundle)
     if include_data:
         return
     for constant in _list_constants(check_bytes(bundle.record.train)):
-        if any(_has_row_of(constant, samples) for samples in map_file(bundle.data_file).values()):
+        if _has_rows(constant, bundle):
             raise InvalidRequest(
                 f"{_describe(constant)}. It has rows of the data, and the certificate would publish them with the "
                 f"program. {REMEDY}; with persistent=False it is not saved. Or allow that with `include_data=True`"
             )
+    for name in _list_embedded_rows(bundle):  # no `upload_rows` has seen this bundle
+        raise InvalidRequest(
+            f"{name} has rows of the data, and was compiled into a program that the certificate would publish. Train "
+            "from the script or the task file, with the model built again. Or allow that with `include_data=True`"
+        )
+
+
+def _has_rows(constant: np.ndarray, bundle: Bundle) -> bool:
+    return any(_has_row_of(constant, samples) for samples in map_file(bundle.data_file).values())
 
 
 def _has_row_of(constant: np.ndarray, samples: np.ndarray) -> bool:

@@ -13,7 +13,7 @@ from solvent.ml.capture.optim.initial_state import ParameterState, using_optimiz
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
-from solvent.ml.submitter.inputs.embedded_tensors import upload_embedded
+from solvent.ml.submitter.inputs.embedded_tensors import upload_embedded, upload_rows
 from solvent.ml.submitter.inputs.start_state import FRESH, Start
 from solvent.ml.submitter.train_call.call import Call
 from solvent.ml.submitter.train_call.optimizer_state import (
@@ -48,7 +48,10 @@ def compile_training(call: Call, objects: UserObjects) -> CompiledTraining:
     _require_own_memory(unwrap(call.model), compiled.bundle)
     if objects.config.reinitialize and not (call.origin.is_trained or call.continues_training):
         _require_drawn(compiled.bundle)
-    return compiled._replace(bundle=upload_embedded(compiled.bundle)) if call.request.readers else compiled
+    if call.request.readers:
+        return compiled._replace(bundle=upload_embedded(compiled.bundle))
+    # A task that starts from another's state can upload nothing.
+    return compiled._replace(bundle=upload_rows(compiled.bundle)) if compiled.start.before is None else compiled
 
 
 def read_tried_format(bundle: Bundle) -> ModelFormat | None:

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import base64
 import json
+import re
+import struct
 from collections.abc import Callable, Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -47,6 +51,23 @@ torch.manual_seed(0)
 request = solvent.Request(readers=("team",))
 solvent.train(*build(), DATA, steps=2, batch_size=4, local=True, request=request, certify="model")
 """
+WITH_BUFFER = """
+import solvent, torch
+x = torch.sin(torch.arange(48.0) ** 2).reshape(16, 3)
+DATA, STEPS, BATCH_SIZE = {"x": x, "y": (x[:, 0] > 0).long()}, 2, 4
+class Nearest(torch.nn.Linear):
+    def forward(self, x):
+        return super().forward(x) @ super().forward(self.exemplars).T
+def build():
+    torch.manual_seed(0)
+    model = Nearest(3, 2)
+    model.register_buffer("exemplars", x[4:6].clone(), persistent=False)
+    return model, torch.nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr=0.1)
+"""
+BUFFER_CALLS = {
+    "script": 'solvent.train(*build(), DATA, steps=2, batch_size=4, local=True, certify="model")',
+    "evaluation": 'solvent.evaluate(build()[0], DATA, local=True, certify="model")',
+}
 
 
 @pytest.fixture
@@ -155,6 +176,35 @@ def test_a_certificate_has_rows_only_with_include_data(
     else:
         train(model, loss, **keywords)
         assert (tmp_path / "model" / "model.safetensors").exists()
+
+
+@pytest.mark.thorough(except_cases=["script"])
+@pytest.mark.parametrize("source", ["script", "task file", "evaluation", "compiled"])
+def test_a_folder_has_no_rows_of_an_unsaved_buffer(
+    source: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
+    monkeypatch.chdir(tmp_path)
+    script = WITH_BUFFER + BUFFER_CALLS.get(source, "")
+    Path("train.py").write_text(script)
+    exec(script, {})
+    run = partial(CliRunner().invoke, command)
+    if source == "compiled":
+        assert run(["task", "compile", "train.py", "--out", source]).exit_code == 0
+        refused = run(["task", "run", source, "--certify", "model"])
+        assert "exemplars has rows of the data" in refused.output
+        assert not Path("model").exists()
+        return
+    if source == "task file":
+        assert run(["task", "run", "train.py", "--certify", "model"]).exit_code == 0
+
+    content = b"".join(path.read_bytes() for path in Path("model").rglob("*") if path.is_file())
+    for text in re.findall(rb"[A-Za-z0-9+/]{40,}", content):
+        content += base64.b64decode(text[: len(text) // 4 * 4])
+    assert not any(struct.pack(order, value) in content for order in ("<f", ">f") for value in X[4:6].flatten())
+    if source != "evaluation":
+        document = json.loads(run(["verify", "model", "--task", "train.py", "--replay", "all", "--json"]).stdout)
+        assert list_standings(document)["training"] == "checked", document
 
 
 @pytest.mark.thorough
