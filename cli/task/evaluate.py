@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import sys
 from contextlib import nullcontext, redirect_stdout
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -106,10 +107,11 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
         model = with_requested_weights(client, built.model, request)
         config = built.describe(model, options["data"], batch_size=options["batch_size"])
         payment = Payment(secret_key, client, options["budget"], confirm_price)
-        require_intended(
-            config, built.trainer, read_accept(options["accept"]), lambda text: print_line(f"Warning: {text}.")
+        accepted = read_accept(options["accept"])
+        validate = partial(
+            require_intended, config, built.trainer, accepted, lambda text: print_line(f"Warning: {text}.")
         )
-        (evaluation,) = run_evaluations(payment, [config], request, folder, options["called"])
+        (evaluation,) = run_evaluations(payment, [config], request, folder, options["called"], validate)
     if as_json:
         print_json(
             {

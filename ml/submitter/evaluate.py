@@ -133,5 +133,5 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     with exposing_scales(model), _connected(account) as (secret_key, client):
         payment = Payment(secret_key, client, limit, confirm)
         config = describe_requested(payment, model, describe, request, has_trainer)
-        require_intended(config, trainer, accepted)
-        return run_evaluations(payment, [config], request, folder, name)[0]
+        validate = partial(require_intended, config, trainer, accepted)
+        return run_evaluations(payment, [config], request, folder, name, validate)[0]

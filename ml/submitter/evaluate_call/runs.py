@@ -94,6 +94,17 @@ def _list_own_runs(payment: Payment) -> dict[Path, Journal]:
     return {folder: journal for folder, journal in list_runs().items() if (journal.chain, journal.account) == owner}
 
 
+def has_evaluations(payment: Payment) -> bool:
+    """Return whether the payer has begun any evaluation from this machine."""
+    return any(journal.evaluation_digest for journal in _list_own_runs(payment).values())
+
+
+def is_paid(run: Run) -> bool:
+    """Return whether a run has a task that has a result or may still get one."""
+    task_id = run.journal.latest
+    return task_id is not None and read_live_task(run.client, task_id) is not None
+
+
 def _list_misread(payment: Payment, bundle: Bundle, base: bytes | None) -> dict[Path, Journal]:
     """Return the paid runs that another `compiler_version` may have made of an evaluation of the same weights.
 

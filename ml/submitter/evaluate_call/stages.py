@@ -41,6 +41,8 @@ from solvent.ml.submitter.evaluate_call.runs import (
     claiming,
     digest_evaluation,
     find_confirmed_digest,
+    has_evaluations,
+    is_paid,
     open_evaluation,
     require_affordable,
     require_not_misread,
@@ -48,7 +50,7 @@ from solvent.ml.submitter.evaluate_call.runs import (
 )
 from solvent.ml.submitter.evaluate_call.score_folder import ScoreFolder
 from solvent.ml.submitter.events import BriefDisplay, TaskProgress
-from solvent.ml.submitter.inputs.embedded_tensors import require_no_rows
+from solvent.ml.submitter.inputs.embedded_tensors import require_no_rows, upload_rows
 from solvent.ml.submitter.inputs.start_state import Start, fit_to_state, require_same_map
 from solvent.ml.submitter.launch.cost_cap import count_spent
 from solvent.ml.submitter.local.run import LocalRun, show_digest
@@ -112,14 +114,26 @@ def describe_local(model: Any, describe: Callable[..., EvaluationConfig], has_tr
 
 
 def require_intended(
-    config: EvaluationConfig, trainer: Any, accepted: Collection[Kind], warn: Callable[[str], None] = warn_user
+    config: EvaluationConfig,
+    trainer: Any,
+    accepted: Collection[Kind],
+    warn: Callable[[str], None] = warn_user,
+    was_paid: bool = False,
 ) -> None:
-    """Refuse an evaluation that may not be the user's own. Raises `CannotEvaluate` or `KnownDifference`."""
+    """Refuse an evaluation that may not be the user's own. Raises `CannotEvaluate` or `KnownDifference`.
+
+    :param was_paid: whether an earlier call has paid for it. It then only warns of differences. A guess is refused even
+        so, since that call may have named what it scored.
+    """
     if config.ambiguity:
         raise CannotEvaluate(config.ambiguity)
     differences = (*config.differences, *list_trainer_differences(trainer))
-    sentences = [Difference(kind, f"{text[0].upper()}{text[1:]}.") for kind, text in differences]
-    require_accepted(sentences, accepted, NOTHING_EVALUATED)
+    if was_paid:
+        for doubt in (text for kind, text in differences if kind not in accepted):
+            warn(f"the paid score may not be that of your own evaluation: {doubt}")
+    else:
+        sentences = [Difference(kind, f"{text[0].upper()}{text[1:]}.") for kind, text in differences]
+        require_accepted(sentences, accepted, NOTHING_EVALUATED)
     for warning in config.warnings:
         warn(warning)
 
@@ -157,12 +171,17 @@ def run_evaluations(
     request: Request,
     folder: ScoreFolder | None,
     name: str | None = None,
+    validate: Callable[..., None] = lambda was_paid: None,
 ) -> list[Evaluation]:
     """Evaluate one model on several sets of rows, side by side and within one budget. Raises as `solvent.evaluate`.
 
     :param name: as in `solvent.evaluate`. It can be a task's id only if there is one set of rows.
+    :param validate: is told whether an earlier call ``was_paid`` as soon as that is known, as `require_intended`.
     """
     client = payment.client
+    may_be_paid = has_evaluations(payment) and not any(config.ambiguity for config in configs)
+    if not may_be_paid:
+        validate(was_paid=False)
     require_consent_unless_resumable(client, request)
     model = configs[0].model
     confirmed = bytes.fromhex(name.removeprefix("0x")) if name and TASK_ID.fullmatch(name) else None
@@ -200,6 +219,8 @@ def run_evaluations(
                 for bundle, own_request, digest in zip(bundles, requests, digests, strict=True)
             ]
             require_not_misread(payment, runs, (name, former_name))
+            if may_be_paid:
+                validate(was_paid=all(map(is_paid, runs)))
 
         # 3. Price all of them, before the first is paid. Then each has a journal, which another call finds.
         if folder is not None:
@@ -235,7 +256,7 @@ def run_local_evaluations(
         bundles = _compile_all(configs, intervals, scratch)
         _print_comparisons(bundles)
         if folder is not None:
-            bundles = folder.fit(None, bundles, request)
+            bundles = folder.fit(None, [upload_rows(bundle) for bundle in bundles], request)
             is_certified = EarlierResult.read(folder.path) is not None
             for bundle in (*bundles, *(() if is_certified else (result.bundle for result in training))):
                 require_no_rows(bundle, bool(request.readers), folder.include_data)

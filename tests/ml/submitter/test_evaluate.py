@@ -30,10 +30,11 @@ from solvent.ml.capture.evaluation.rows import read_training_rows
 from solvent.ml.certificates.overlap import count_overlap
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.accounting.journal import list_runs
-from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, NoResult, RunBusy
+from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, KnownDifference, NoResult, RunBusy
 from solvent.ml.submitter.evaluate_call import stages
 from solvent.ml.submitter.evaluate_call.results import Evaluation
 from solvent.ml.submitter.pricing.costs import paid_for
+from solvent.ml.training.differences import Difference, Kind
 from solvent.runtime.pallets import tasks, workers
 from tests.solvent.certificates.chains import SOLVER
 from tests.solvent.certificates.verifying import list_standings, verify
@@ -166,6 +167,16 @@ def test_an_interrupted_call_resumes_its_task(scored: Scored, folder: Path) -> N
         scored.evaluate(rows)
     before = scored.notebook.tasks
     assert scored.evaluate(rows).task in before
+    assert scored.notebook.tasks == before
+
+
+def test_only_an_unpaid_evaluation_is_refused_for_a_difference(scored: Scored, folder: Path) -> None:
+    before = scored.notebook.tasks
+    with mock.patch.object(stages, "list_trainer_differences", return_value=[Difference(Kind.STEP, "it differs")]):
+        with pytest.warns(UserWarning, match="the paid score may not be that of your own evaluation: it differs"):
+            assert scored.evaluate(batch_size=4).task == scored.evaluation.task
+        with pytest.raises(KnownDifference, match="It differs"):
+            scored.evaluate(tuple(tensor[:7] for tensor in scored.rows))
     assert scored.notebook.tasks == before
 
 
