@@ -23,6 +23,7 @@ from solvent.ml.submitter.request import to_solv
 from solvent.ml.submitter.retry import Waiting, log
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import Trained, require_finite
+from solvent.ml.submitter.tasks.task_files import remember_delivered
 from solvent.runtime.errors import SolventError
 
 
@@ -82,6 +83,7 @@ def follow_run(run: Run, out: Path, as_json: bool, suri: str | None) -> None:
 
 
 def _save(run: Run, trained: Trained, out: Path) -> None:
+    remember_delivered(trained.name)
     require_finite(trained)
     with keeping_foreign(run, out, is_out_named()):
         trained.save(out)

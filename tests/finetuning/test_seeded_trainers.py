@@ -70,8 +70,11 @@ def test_a_trainers_seed_decides_its_bits_also_the_default_and_0(notebook: Noteb
 def test_a_head_that_is_drawn_before_the_trainer_seeds_is_not_paid_again(notebook: Notebook) -> None:
     with crashing_before_load():
         train(notebook, "head")
-    with pytest.warns(TrainingDiffers, match="gets the model of 'head', which started from other initial weights"):
+    with pytest.raises(InvalidRequest, match="from other initial weights"):
         train(notebook, "head", process=101)
+    (task_id,) = notebook.tasks
+    with pytest.warns(TrainingDiffers, match="gets the model of 'head', which started from other initial weights"):
+        train(notebook, f"0x{task_id.hex()}", process=101)
     for name in (None, "head"):
         with pytest.raises(InvalidRequest, match="from other initial weights"):
             train(notebook, name, process=102)

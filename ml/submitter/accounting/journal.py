@@ -341,3 +341,12 @@ def locked(folder: Path, name: str) -> Iterator[None]:
         except BlockingIOError:
             raise RunBusy(f"another process or loop is advancing run {name!r}: wait for it, or stop it") from None
         yield
+
+
+def is_locked(folder: Path) -> bool:
+    """Return whether a thread or a process is advancing the run in a folder."""
+    try:
+        with locked(folder, folder.name):
+            return False
+    except RunBusy:
+        return True

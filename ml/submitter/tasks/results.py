@@ -21,7 +21,7 @@ from solvent.ml.progress import transferring
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest, NoResult
 from solvent.ml.submitter.tasks.private_tasks import readable_blobs
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
-from solvent.ml.submitter.tasks.task_files import kept_bundle
+from solvent.ml.submitter.tasks.task_files import kept_bundle, remember_delivered
 from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -302,6 +302,7 @@ def fetch_result(  # noqa: PLR0913 - the options of `solvent task result`
     The last three arguments are those of `write_folder`.
     """
     trained = fetch_trained(client, task_id, bundle)
+    remember_delivered(task_id)
     if whole is not None:  # also that of a diverged training, to look into
         training.tensor_files.write_tensors(whole, trained.state)
     require_finite(trained)

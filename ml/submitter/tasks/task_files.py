@@ -37,6 +37,8 @@ if TYPE_CHECKING:
 
 MAX_RECORD_BYTES = 4 * MAX_EXACT_PROGRAM_BYTES
 """The size limit of a bundle's record: three programs, and the hyperparameters."""
+DELIVERED_FILE = "delivered.txt"
+"""The file in a task's folder that `remember_delivered` writes."""
 ROOT = Path(__file__).parents[4]
 """The folder that holds `solvent`: the checkout, or site-packages."""
 
@@ -269,6 +271,12 @@ def keep_bundle(bundle: Bundle, task_id: bytes) -> Bundle:
         copy_bundle(bundle, folder)
         share_samples(folder)
     return open_compiled(folder)
+
+
+def remember_delivered(task_id: bytes) -> None:
+    """Store that the user has got a task's outcome, although no call of `solvent.train` has loaded its model."""
+    with contextlib.suppress(OSError):  # a task from another machine has no folder
+        (tasks_folder() / task_id.hex() / DELIVERED_FILE).touch()
 
 
 def kept_bundle(task_id: bytes) -> Bundle | None:

@@ -35,6 +35,7 @@ from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import Waiting, patiently
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import Trained, load_weights
+from solvent.ml.submitter.tasks.task_files import remember_delivered
 from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
 from solvent.ml.submitter.train_call.model_origin import (
     Origin,
@@ -57,6 +58,7 @@ from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.reuse.named_seeds import choose_first_seed, choose_later_seed
 from solvent.ml.submitter.train_call.reuse.seeds import find_user_seed, mark_stream
 from solvent.ml.submitter.train_call.reuse.stored_tasks import (
+    find_last_task,
     find_owner_name,
     list_loop_calls,
     list_series,
@@ -316,6 +318,13 @@ class TrainingCall(Call):
 
     def fit(self, bundle: Bundle, start: Start) -> Bundle:
         return choose_start(self.payer.client, bundle, start)
+
+    def _load_state(self, trained: Trained, optimizer: Optimizer, updates: int) -> tuple[dict[int, bytes], str]:
+        try:
+            return super()._load_state(trained, optimizer, updates)
+        except NoResult:  # it has diverged, and that is the outcome of the later parts too
+            remember_delivered(find_last_task(trained.name))
+            raise
 
     @stage("loading the weights")
     def load_checkpoint(self, checkpoint: Trained, step: int, optimizer: Optimizer, updates: int) -> None:

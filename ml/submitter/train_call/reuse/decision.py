@@ -17,12 +17,12 @@ class Rule(Enum):
 
     REPEATED = "reuse", "repeats a training from the same initial weights"
     CONFIRMED = "reuse", "repeats a training, and has its task's id as `name`"
-    RESTARTED = "reuse", "repeats an interrupted training from other initial weights"
+    RESTARTED = "reuse", "repeats an interrupted training, and only fresh weights differ"
     REDRAWN = (
         "reuse",
         "repeats a training from other fresh weights, and the release that paid for it did not keep those",
     )
-    OTHER_START = "ask", "repeats a delivered training from other initial weights"
+    OTHER_START = "ask", "repeats a training from other initial weights in any other case"
     SECOND_MODEL = "ask", "has no seed and no `name`, and repeats a training that was delivered to the same process"
     SECOND_EPOCH = "ask", "repeats the training whose result your model already holds"
     RESUBMITTED = "new", "repeats a training whose task has failed, expired, been cancelled or never arrived"
@@ -68,11 +68,9 @@ class EarlierTask(NamedTuple):
     """Whether the call has its id as ``name``, or that of an earlier call of its loop."""
     was_loaded_by_this_process: bool = False
     was_delivered: bool = False
-    """Whether a call has loaded the last task that was paid for its run. Otherwise that run was interrupted."""
+    """Whether the user has got its run's outcome, or is waiting for that. Otherwise the run was interrupted."""
     is_held: bool = False
     """Whether the model has its final weights, and not its initial ones."""
-    has_other_base: bool = False
-    """Whether the model is from a hub, and is not the pretrained model that the task started from."""
 
     @property
     def rests_on_confirmation(self) -> bool:
@@ -185,10 +183,12 @@ def _choose_for_match(ours: Fingerprint, task: EarlierTask, is_specific: bool) -
         wants_any_draw = ours.seed is None and not is_specific and ours.origin == FIRST_CALL
         is_second = wants_any_draw and task.was_delivered and task.was_loaded_by_this_process
         return Rule.SECOND_MODEL if is_second else Rule.REPEATED
+    if not task.begins_alike:  # nothing tells a script's own random weights from another checkpoint
+        return Rule.OTHER_START
     if not task.was_delivered:
-        return Rule.OTHER_START if task.has_other_base else Rule.RESTARTED
+        return Rule.RESTARTED
     # That release took a script with other fresh weights for the same one, unless its seed told them apart.
-    is_same_script = task.begins_alike and has_same_seed and (ours.seed is None or not ours.draws)
+    is_same_script = has_same_seed and (ours.seed is None or not ours.draws)
     if theirs.reinitializes is None and is_same_script and not task.was_loaded_by_this_process:
         return Rule.REDRAWN
     return Rule.OTHER_START

@@ -143,11 +143,6 @@ class TrainingIdentity:
             return False
         return bool(theirs.draws) or starts_alike(earlier_bundle, self.bundle, decode_spec(note))
 
-    def has_other_base(self, task_id: bytes) -> bool:
-        """Return whether a task that the model does not begin as started from a pretrained model, or this call does."""
-        earlier_bundle = kept_bundle(task_id)
-        return earlier_bundle is not None and bool(earlier_bundle.repository or self.bundle.repository)
-
     def begins_as(self, task_id: bytes, note: Note, base: bytes) -> bool:
         """Return whether the model has the initial or final weights of an earlier task of this training.
 

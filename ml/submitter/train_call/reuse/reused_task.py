@@ -28,7 +28,7 @@ UNSEEDED = (
 )
 OTHER_START = (
     "This call gets the model of {name!r}, which started from other initial weights. A new `name` trains from the "
-    "current ones. For the same weights in every run, set the seed right before you build the model."
+    "current ones. If they differ only by chance, set the seed right before you build the model."
 )
 SAME_SEED = "This call gets that task's model. For another one, as in an ensemble, set another seed first."
 AS_COMPILED = "It keeps the program and the batches that it was submitted with, which may differ from today's."

@@ -36,8 +36,8 @@ from solvent.ml.submitter.train_call.user_objects import UserObjects
 QUESTIONS = {
     Rule.OTHER_START: (
         "the earlier run {theirs!r} was this training, from other initial weights or with another seed. Nothing was "
-        "paid. Pass name='0x{task}' to load its model, or a new `name` to train from the current weights. A script "
-        "that sets its seed before it builds the model finds its own training"
+        "paid. Pass name='0x{task}' to load its model, or a new `name` to train from the current weights. If they "
+        "differ only by chance, a seed that is set before the model is built keeps them the same in every run"
     ),
     Rule.SECOND_MODEL: (
         "this process has already loaded this training, {theirs!r}, and the script sets no seed. Nothing was paid. "
@@ -259,9 +259,7 @@ class RequestedTraining:
         has_same_start = begins_alike and self.identity.draws_as(task.task_id, task.note)
         if not has_same_start and task.fingerprint.may_hash_bytes:
             has_same_start = task.fingerprint.weights == self._start_bytes_digest
-        begins_alike = begins_alike or has_same_start
-        has_other_base = not begins_alike and self.identity.has_other_base(task.task_id)
-        return task._replace(begins_alike=begins_alike, has_same_start=has_same_start, has_other_base=has_other_base)
+        return task._replace(begins_alike=begins_alike or has_same_start, has_same_start=has_same_start)
 
     @cached_property
     def _start_bytes_digest(self) -> str:

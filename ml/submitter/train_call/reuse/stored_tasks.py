@@ -12,9 +12,9 @@ from pathlib import Path
 from solvent.client import Client
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter import migrations
-from solvent.ml.submitter.accounting.journal import Journal, find_run
+from solvent.ml.submitter.accounting.journal import Journal, find_run, is_locked
 from solvent.ml.submitter.accounting.task_names import Note, list_former_names, read_note, read_notes, read_record
-from solvent.ml.submitter.tasks.task_files import tasks_folder
+from solvent.ml.submitter.tasks.task_files import DELIVERED_FILE, tasks_folder
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL, NO_FINGERPRINT, SINGLE_TASK, Fingerprint
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import tasks
@@ -85,14 +85,24 @@ def read_live_task(client: Client, task_id: bytes) -> Task | None:
     return None if task is None or task.status in LOST else task
 
 
-def was_delivered(task_id: bytes) -> bool:
-    """Return whether a call has loaded the last task that was paid for a task's run, or for its loop of calls."""
+def find_last_task(task_id: bytes) -> bytes:
+    """Return the last task that was paid for a task's run."""
     folder = find_run(task_id)
     entries = Journal.read(folder).entries if folder else []
-    last_task = next((entry.task for entry in reversed(entries) if not entry.is_dropped), task_id)
+    return next((entry.task for entry in reversed(entries) if not entry.is_dropped), task_id)
+
+
+def was_delivered(task_id: bytes) -> bool:
+    """Return whether the user has got the outcome of the last task of a task's run, or of its loop of calls.
+
+    A run that another thread or process is advancing counts too, since it is not interrupted.
+    """
+    last_task = find_last_task(task_id)
     last_note = read_note(last_task)
-    if last_note is None or not last_note.model:
-        return False
+    was_loaded = last_note is not None and bool(last_note.model)
+    if not was_loaded and not (tasks_folder() / last_task.hex() / DELIVERED_FILE).exists():
+        folder = find_run(task_id)
+        return folder is not None and is_locked(folder)
     next_calls = [
         other_id
         for other_id, note in read_notes()

@@ -23,7 +23,7 @@ LOADED = Note("mine", "chain", 0.0, model="result")
 PAID = EarlierTask(b"task", LOADED, True, True, SEEDED, Verdict.SAME, is_alive=True, was_delivered=True)
 REDRAWN = PAID._replace(has_same_start=False)
 UPLOADED = REDRAWN._replace(begins_alike=False)
-INTERRUPTED = UPLOADED._replace(was_delivered=False)
+INTERRUPTED = REDRAWN._replace(was_delivered=False)
 RELEASED = REDRAWN._replace(fingerprint=replace(SEEDED, reinitializes=None))
 """A task of a release that drew fresh weights by default."""
 UNKNOWN = PAID._replace(verdict=Verdict.UNKNOWN)
@@ -40,7 +40,8 @@ CASES: dict[str, tuple[Rule, dict[str, Any], bool, EarlierTask]] = {
     "a second epoch": (Rule.SECOND_EPOCH, {}, True, PAID._replace(is_held=True)),
     "a trainer's new head": (Rule.OTHER_START, {"is_loop": True}, False, REDRAWN),
     "a crash": (Rule.RESTARTED, {"seed": None}, False, INTERRUPTED),
-    "another base after a crash": (Rule.OTHER_START, {"seed": None}, False, INTERRUPTED._replace(has_other_base=True)),
+    "another base after a crash": (Rule.OTHER_START, {"seed": None}, False, INTERRUPTED._replace(begins_alike=False)),
+    "a name with another base after a crash": (Rule.OTHER_START, {}, True, INTERRUPTED._replace(begins_alike=False)),
     "an earlier release's script": (Rule.REDRAWN, {"seed": None}, False, RELEASED),
     "its next model": (Rule.OTHER_START, {"seed": None}, False, RELEASED._replace(was_loaded_by_this_process=True)),
     "its name with other draws": (Rule.OTHER_START, {}, True, RELEASED),

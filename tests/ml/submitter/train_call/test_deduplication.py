@@ -189,8 +189,8 @@ def test_other_weights_are_never_silently_ignored(
     change_compiler(monkeypatch)
     assert submit(with_bias(1)) == first
     assert "other initial weights" not in capsys.readouterr().out
-    submit(with_bias(2))
-    assert "other initial weights" in capsys.readouterr().out
+    with pytest.raises(InvalidRequest, match="from other initial weights"):
+        submit(with_bias(2))
     assert submit(with_bias(2), name="other bias") != first
 
 

@@ -71,8 +71,7 @@ def test_a_restart_with_other_start_weights_pays_for_one_task(
 
     def train(weight_seed: int) -> None:
         (torch.manual_seed if is_seeded else start_unseeded)(weight_seed)
-        model = nn.Linear(3, 2)
-        nn.init.orthogonal_(model.weight)  # no task can draw these, so they are uploaded and change the spec
+        model = nn.Linear(3, 2)  # its weights are kept, and change the spec
         optimizer = optim.SGD(model.parameters(), lr=0.1)
         solvent.train(model, nn.CrossEntropyLoss(), optimizer, (X, Y), steps=2, name="late", **notebook.terms)
 

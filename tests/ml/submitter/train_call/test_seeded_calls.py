@@ -17,10 +17,17 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
 from solvent.ml.samples.global_generators import list_generator_texts
-from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
+from solvent.ml.submitter.accounting.journal import list_runs, locked
+from solvent.ml.submitter.errors import InvalidRequest, NoResult, TrainingDiffers
+from solvent.ml.submitter.tasks.results import fetch_result
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call import call
-from solvent.ml.submitter.train_call.reuse.stored_tasks import FINGERPRINT_FILE, read_fingerprint, write_fingerprint
+from solvent.ml.submitter.train_call.reuse.stored_tasks import (
+    FINGERPRINT_FILE,
+    read_fingerprint,
+    was_delivered,
+    write_fingerprint,
+)
 from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.support.notebook import Notebook
 from tests.support.restarts import crashing_before_load, restart_process
@@ -103,7 +110,7 @@ def test_a_seed_decides_the_bits_whatever_the_name_and_the_earlier_runs(notebook
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("seeds", [(1, 2), (None, 2)], ids=["seeded", "unseeded at first"])
-def test_a_name_resumes_uploaded_weights_under_a_fresh_seed_and_a_new_name_trains_again(
+def test_an_id_resumes_uploaded_weights_under_a_fresh_seed_and_a_new_name_trains_again(
     notebook: Notebook, seeds: tuple[int | None, int], capsys: pytest.CaptureFixture[str]
 ) -> None:
     def script(seed: int | None, name: str) -> str:
@@ -112,8 +119,10 @@ def test_a_name_resumes_uploaded_weights_under_a_fresh_seed_and_a_new_name_train
 
     with crashing_before_load():
         script(seeds[0], "mine")
+    with pytest.raises(InvalidRequest, match="from other initial weights") as question:
+        script(seeds[1], "mine")
     with pytest.warns(TrainingDiffers, match="that holds"):
-        first = script(seeds[1], "mine")
+        first = script(seeds[1], read_id(question.value))
     printed = capsys.readouterr().out
     assert "other initial weights" in printed
     assert "sets no seed" not in printed
@@ -244,6 +253,40 @@ def test_an_unseeded_script_resumes_after_a_crash_and_then_asks(
     assert script(4, read_id(question.value)) == first
     assert len(notebook.tasks) == 1
     assert script(5, "new") != first
+
+
+def test_only_an_interrupted_run_is_taken_over(notebook: Notebook) -> None:
+    def require_question(model: nn.Module) -> None:
+        with pytest.raises(InvalidRequest, match="from other initial weights"):
+            train(notebook, model)
+
+    start_unseeded(1)
+    with crashing_before_load():
+        train(notebook, build())
+    (task_id,), (folder,) = notebook.tasks, list_runs()
+    require_question(build_uploaded())
+    with locked(folder, "in another thread"):
+        require_question(build())
+    assert not was_delivered(task_id)
+    fetch_result(notebook.client, task_id, None, notebook.folder / "model.safetensors")
+    require_question(build())
+    assert len(notebook.tasks) == 1
+
+
+@pytest.mark.thorough
+def test_a_diverged_run_is_not_taken_over(notebook: Notebook) -> None:
+    start_unseeded(1)
+    with pytest.raises(NoResult, match="diverged"):
+        solvent.train(
+            model := build(),
+            nn.MSELoss(),
+            optim.SGD(model.parameters(), lr=1e30),
+            (X, X[:, :2]),
+            steps=4,
+            compare=False,
+            **notebook.terms,
+        )
+    assert list(map(was_delivered, notebook.tasks)) == [True]
 
 
 def test_an_unseeded_copy_of_the_same_weights_asks_only_in_the_same_process(notebook: Notebook) -> None:
