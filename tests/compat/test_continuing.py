@@ -22,6 +22,7 @@ from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.releases.versions import newest_version
 from tests.support.notebook import Notebook
+from tests.support.restarts import restart_process
 from tests.support.sealed import unpack_release
 
 pytestmark = pytest.mark.story
@@ -110,4 +111,5 @@ def test_solvent_train_needs_a_first_step_and_pays_once(file: Path, notebook: No
         train(None)
     for _ in range(2):
         train(2)
+        restart_process()
     assert sorted(map(describe, notebook.tasks.values())) == [(0, 2, False), (2, 2, True)]

@@ -134,6 +134,8 @@ class TrainingIdentity:
         theirs = read_fingerprint(task_id)
         if theirs.weights in (UNKNOWN, self.fingerprint.weights):
             return True
+        if self.request.start.continues is not None:  # the base's state replaces all weights
+            return True
         earlier_bundle = kept_bundle(task_id)
         if earlier_bundle is None:
             return False
