@@ -15,6 +15,7 @@ from torch.utils.data import DataLoader
 
 from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, DEFAULT_STEPS, OriginalData, Supervised, TrainingConfig
 from solvent.ml.capture.frontends.loaders import record_source
+from solvent.ml.capture.frontends.plateau import list_plateau_differences
 from solvent.ml.capture.frontends.processes import list_process_differences
 from solvent.ml.capture.optim.schedules import choose_interval, count_epoch_steps
 from solvent.ml.capture.user_step.objective import Loss
@@ -68,6 +69,8 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     settings["source_file"] = getattr(sys.modules["__main__"], "__file__", None)  # a notebook has none
     trainer = Supervised(model, loss, optimizer, () if scheduler is None else (scheduler,))
     refusals = list(list_process_differences(data, batch_size))
+    if not settings.get("advances"):  # a loop of calls may step it between them
+        refusals += list_plateau_differences(optimizer)
     returned = call_source(data)
     source = returned if validation is None else (returned, call_source(validation))
     recorded = record_source(source, batch_size, steps, epochs, torch.initial_seed() if seed is None else seed)

@@ -120,6 +120,21 @@ def test_one_of_several_processes_is_a_difference(monkeypatch: pytest.MonkeyPatc
         assert (kind, "set batch_size=28 instead of 7" in text) == (Kind.LOOP, True)
 
 
+class OwnPlateau(lr_scheduler.ReduceLROnPlateau):
+    pass
+
+
+@pytest.mark.parametrize("plateau", [lr_scheduler.ReduceLROnPlateau, OwnPlateau])
+def test_a_plateau_scheduler_is_a_difference_only_for_its_optimizer_in_a_single_call(plateau: Any) -> None:
+    model, loss, optimizer = build()
+    scheduler = plateau(optimizer)
+    for data in ((X, Y), DataLoader(TensorDataset(X, Y), 7)):
+        ((kind, text),) = from_objects(model, loss, scheduler.optimizer, data, steps=2).refusals
+        assert (kind, "advance=True" in text) == (Kind.LOOP, True)
+    assert not from_objects(model, loss, optimizer, (X, Y), steps=2, advances=True).refusals
+    assert not from_objects(*build(), (X, Y), steps=2).refusals
+
+
 def with_padding() -> tuple[Any, ...]:
     model = MeanToken()
     batches = [(torch.arange(4 * length).reshape(4, length) % 4 + 1, Y[:4]) for length in (2, 3)]
@@ -162,10 +177,20 @@ def test_a_difference_trains_only_under_its_name(make: Callable[[], Any], name: 
 
 
 @pytest.mark.extended
-def test_a_loop_of_calls_may_step_its_scheduler_between_them(capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize(
+    ("make", "reason"),
+    [
+        (lambda optimizer: lr_scheduler.ExponentialLR(optimizer, 0.5), "was not passed"),
+        (lr_scheduler.ReduceLROnPlateau, "has a ReduceLROnPlateau"),
+    ],
+    ids=["exponential", "plateau"],
+)
+def test_a_loop_of_calls_may_step_its_scheduler_between_them(
+    make: Any, reason: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     model, loss, optimizer = build()
-    scheduler = lr_scheduler.ExponentialLR(optimizer, 0.5)
-    with pytest.raises(KnownDifference, match="was not passed"):
+    scheduler = make(optimizer)
+    with pytest.raises(KnownDifference, match=reason):
         solvent.train(model, loss, optimizer, (X, Y), steps=2, local=True, compare=False)
     capsys.readouterr()
     solvent.train(model, loss, optimizer, (X, Y), steps=2, local=True, compare=False, advance=True)
