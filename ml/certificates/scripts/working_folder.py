@@ -32,7 +32,8 @@ def prepare_script(
     if not beside.is_relative_to(certified if is_notebook(script) else published):
         return script, script.parent if is_notebook(script) else current
     text = " ".join([os.fsdecode(script.read_bytes()), *(f"'{argument}'" for argument in arguments)])
-    unread = {certified / ".git", *([] if re.search(r"inputs(/|.*safetensors)", text) else [published / "inputs"])}
+    names_inputs = re.search(r"""inputs(["'/\\]|.*safetensors)""", text)
+    unread = {certified / ".git", *([] if names_inputs else [published / "inputs"])}
     copier = _Copier(certified, scratch.resolve() / "folder", unread, copies)
     copier.root.parent.mkdir(parents=True, exist_ok=True)
     copier.copy(certified, copier.root)
@@ -42,6 +43,10 @@ def prepare_script(
         is_named = re.search(rf"""["'=](\./)?{re.escape(entry.name)}["'/\\]""", text)
         if is_named and not os.path.lexists(directory / entry.name):
             copier.provide(entry, directory / entry.name)
+    for name in re.findall(r"""\.\./\.\./([^"'/\\]+)""", text):  # beside the folder, as seen from reproduce/
+        source, target = certified.parent / name, copier.root.parent / name
+        if source.exists() and not os.path.lexists(target):
+            copier.provide(source, target)
     return copier.locate(beside) / script.name, directory
 
 

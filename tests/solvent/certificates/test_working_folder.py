@@ -36,3 +36,17 @@ def test_no_path_of_a_published_script_reaches_the_folder(
     _, second = prepare_script(published / name, (), folder, tmp_path / "second", copies)
     assert (second / "stats.json").read_text() == "published"
     assert (second / "rows.csv").samefile(first / "rows.csv")
+
+
+@pytest.mark.parametrize(
+    ("code", "path"),
+    [('Path(__file__).parent / "inputs"', "inputs/rows"), ('open("../../data/n.txt")', "../../data/n.txt")],
+)
+def test_a_published_script_finds_what_it_names(code: str, path: str, tmp_path: Path) -> None:
+    published = tmp_path / "model" / "reproduce"
+    published.mkdir(parents=True)
+    (published / path).parent.mkdir()
+    (published / path).write_text("found")
+    (published / "train.py").write_text(code)
+    _, directory = prepare_script(published / "train.py", (), published.parent, tmp_path / "scratch", {})
+    assert (directory / path).read_text() == "found"
