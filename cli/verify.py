@@ -182,7 +182,7 @@ def command(
     if verified is None:
         _print_error(folder, outcome, as_json)
     elif as_json:
-        print_json({**build_document(verified), **outcome.measured})
+        print_json({**build_document(verified), "scope": outcome.reservation, **outcome.measured})
     else:
         trusted = {"--genesis": genesis and show_hash(genesis), "--checkpoint": checkpoint and show_hash(checkpoint)}
         given = [word for name, value in (trusted | {"--url": url}).items() if value for word in (name, str(value))]

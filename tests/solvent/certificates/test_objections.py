@@ -62,6 +62,7 @@ def test_a_development_chain_confirms_nothing_unless_it_is_accepted(dev: Settled
     assert (code, line.partition("; ")[0]) == (0, "Verified: the chain that you named settled these weights")
     assert line.endswith("you did not replay their training; you accepted development (it is from a development chain)")
     assert read_verdict(folder, *accepting)["accepted"] == ["development"]
+    assert "development" in read_verdict(folder, *accepting)["scope"]
 
 
 def test_python_accepts_by_the_same_names(dev: Settled) -> None:
