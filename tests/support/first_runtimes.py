@@ -26,4 +26,6 @@ def omit_later_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     omit_before(2, registration, "declare_rules")
     omit_before(2, registration, "_limits_to_state")
     omit_before(CONSENT_SINCE, registration, "_state_terms")
+    # Terms that are never stated would look as if another copy kept removing them.
+    monkeypatch.setattr("solvent.ml.workers.service.second_copy.CopyWatch.is_foreign", lambda *_: False)
     omit_before(CONSENT_SINCE, verifier, "are_demands_too_expensive")
