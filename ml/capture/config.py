@@ -121,7 +121,7 @@ class TrainingConfig:
     reinitialize: bool = False
     """Whether the task draws the model's fresh weights from its seed. Otherwise they keep their values."""
     advances: bool = False
-    """Whether the training is one call of a loop, which may step a scheduler between its calls."""
+    """Whether the training is at most an epoch of a loop, which may step a scheduler between its calls."""
     refusals: Sequence[Difference] = ()
     """The differences that the front end has found."""
 

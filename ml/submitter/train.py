@@ -145,7 +145,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     """Train ``model`` on the network or locally, load the trained weights into it, and return it.
 
     The price is shown first. If the call is interrupted, the task continues, and the same call resumes it, also after a
-    restart. A training that has finished is loaded at no cost, if the call starts from the same weights; give another
+    restart, or asks if it cannot tell that its first weights differ only by chance.
+    A training that has finished is loaded at no cost, if the call starts from the same weights; give another
     ``name`` to train again.
 
     Solvent does not see a loop that you wrote. It builds its own training step, and compares only that step with

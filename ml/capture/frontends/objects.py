@@ -69,7 +69,9 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     settings["source_file"] = getattr(sys.modules["__main__"], "__file__", None)  # a notebook has none
     trainer = Supervised(model, loss, optimizer, () if scheduler is None else (scheduler,))
     refusals = list(list_process_differences(data, batch_size))
-    if not settings.get("advances"):  # a loop of calls may step it between them
+    # A loop of calls may step a scheduler between them, but not between the epochs of one.
+    settings["advances"] = settings.get("advances", False) and (epochs or 1) <= 1
+    if not settings["advances"]:
         refusals += list_plateau_differences(optimizer)
     returned = call_source(data)
     source = returned if validation is None else (returned, call_source(validation))

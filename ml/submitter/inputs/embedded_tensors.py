@@ -35,7 +35,8 @@ MAX_INDICES = 4
 RANGE_TOLERANCE = 1e-3
 """How much rounding may change the step of a range of floats."""
 REMEDY = (
-    "Make it a buffer, as in model.register_buffer('values', tensor), and let the loss or the model read model.values"
+    "Make it a buffer that is not saved, as in model.register_buffer('values', tensor, persistent=False), and let the "
+    "loss or the model read model.values"
 )
 
 
@@ -119,7 +120,7 @@ def require_no_rows(bundle: Bundle, is_private: bool, include_data: bool) -> Non
         if _has_rows(constant, bundle):
             raise InvalidRequest(
                 f"{_describe(constant)}. It has rows of the data, and the certificate would publish them with the "
-                f"program. {REMEDY}; with persistent=False it is not saved. Or allow that with `include_data=True`"
+                f"program. {REMEDY}. Or allow that with `include_data=True`"
             )
     for name in _list_embedded_rows(bundle):  # no `upload_rows` has seen this bundle
         raise InvalidRequest(

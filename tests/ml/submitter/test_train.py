@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 import traceback
@@ -127,19 +128,21 @@ def test_an_interrupted_call_is_resumed_and_a_trained_model_trains_further(
 def test_a_model_that_uploads_other_weights_after_a_restart_pays_once(
     me: Submitter, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def call(model: nn.Module | None = None) -> nn.Module:
+    def call(model: nn.Module | None = None, name: str | None = None) -> nn.Module:
         if model is None:
             model = nn.Linear(6, 50)
-            nn.init.normal_(model.weight, std=0.02)  # as the new last layer of a pretrained model
+            nn.init.normal_(model.weight, std=0.02)  # nothing tells this from another checkpoint
         optimizer = torch.optim.SGD(model.parameters())
-        return solvent.train(model, nn.CrossEntropyLoss(), optimizer, (X, Y), steps=10, budget=2)
+        return solvent.train(model, nn.CrossEntropyLoss(), optimizer, (X, Y), steps=10, budget=2, name=name)
 
     before = len(list_task_ids(me))
     with monkeypatch.context() as patches:
         patches.setattr(snapshots, "poll_task", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             call()
-    model = call()
+    with pytest.raises(InvalidRequest, match="from other initial weights") as question:
+        call()
+    model = call(name=re.findall("name='(0x[0-9a-f]+)'", str(question.value))[0])
     with pytest.raises(InvalidRequest, match="already holds the result"):
         call(model)
     with pytest.raises(InvalidRequest, match="'Linear' was this training, from other initial weights"):

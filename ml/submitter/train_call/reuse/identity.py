@@ -134,7 +134,8 @@ class TrainingIdentity:
         theirs = read_fingerprint(task_id)
         if theirs.weights in (UNKNOWN, self.fingerprint.weights):
             return True
-        if self.request.start.continues is not None:  # the base's state replaces all weights
+        # The base's state replaces all weights. In a seeded script, the draws still decide the task's seed.
+        if self.request.start.continues is not None and self.fingerprint.seed is None:
             return True
         earlier_bundle = kept_bundle(task_id)
         if earlier_bundle is None:

@@ -132,6 +132,7 @@ def test_a_plateau_scheduler_is_a_difference_only_for_its_optimizer_in_a_single_
         ((kind, text),) = from_objects(model, loss, scheduler.optimizer, data, steps=2).refusals
         assert (kind, "advance=True" in text) == (Kind.LOOP, True)
     assert not from_objects(model, loss, optimizer, (X, Y), steps=2, advances=True).refusals
+    assert from_objects(model, loss, optimizer, (X, Y), epochs=2, advances=True).refusals
     assert not from_objects(*build(), (X, Y), steps=2).refusals
 
 

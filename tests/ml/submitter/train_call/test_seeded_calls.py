@@ -17,6 +17,7 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
 from solvent.ml.samples.global_generators import list_generator_texts
+from solvent.ml.submitter import Start
 from solvent.ml.submitter.accounting.journal import list_runs, locked
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, TrainingDiffers
 from solvent.ml.submitter.tasks.results import fetch_result
@@ -449,3 +450,12 @@ def test_a_second_copy_of_loaded_weights_is_told_how_to_become_another_model(
     first, second = build_pretrained(0), build_pretrained(0)
     assert train(notebook, first) == train(notebook, second)
     assert capsys.readouterr().out.count("as in an ensemble, set another seed") == 1
+
+
+@pytest.mark.thorough
+def test_a_seeded_ensemble_that_continues_one_task_trains_each_model(notebook: Notebook) -> None:
+    train(notebook, build(0))
+    (base,) = notebook.tasks
+    request = replace(notebook.terms["request"], start=Start(continues=base))
+    assert train(notebook, build(), request=request) != train(notebook, build(), request=request)
+    assert len(notebook.tasks) == 3
