@@ -125,6 +125,7 @@ class Lab:
         """Compile a script's training."""
         if script not in self._bundles:
             place = self.place(script)
+            seed_generators("compiling")  # as in the compiler's own process, the file's seed must not be set already
             with chdir(place), _skipping_trial_load(script):
                 self._bundles[script] = capture(place / scripts.TRAINING_FILE, place / "compiled")
         return self._bundles[script]
@@ -246,6 +247,7 @@ class World:
         if self.kind.family == PLAIN:
             arguments = (*names["build"](), names["DATA"])
             sizes = {"steps": names["STEPS"], "batch_size": names["BATCH_SIZE"]}
+            sizes["reinitialize"] = not self.actual.first_weights  # as its task file's `build` does
         else:
             arguments, sizes = (names["build"](),), {}
         request = Request(checkpoint_interval=INTERVAL)
