@@ -82,7 +82,7 @@ def test_a_training_without_a_network_ends_as_on_a_market(loop: str, notebook: N
     recipe = Recipe(loop=loop, layers=("conv",), optimizer="adamw", lengths="ragged").normalised()
     local = train_with_solvent(recipe)
     script = Script(recipe)
-    script.train_with(partial(solvent.train, **notebook.terms))
+    script.train_with(partial(solvent.train, accept="padding", **notebook.terms))
 
     torch.testing.assert_close(script.read_state(), local.state, rtol=0, atol=0)
     assert verdicts.find_causes(capsys.readouterr().out) == verdicts.find_causes(local.calls[0].before) == ["padding"]
