@@ -90,7 +90,7 @@ def test_a_script_and_its_score_are_verified_with_and_without_a_gpu(notebook: No
     solvent.evaluate(model, script["rows"], certify="model", **terms_of(notebook))
     for device in ("mps", "cpu"):
         notebook.move_to(f"reader with {device}")
-        checks = ["--task", str(write_file(PLAIN, device)), "--replay", "all", "--json"]
+        checks = ["--task", str(write_file(PLAIN, device)), "--replay", "all", "--accept", "overlap", "--json"]
         result = CliRunner().invoke(verify, ["model", "--genesis", notebook.site.genesis.hex(), *ACCEPTING, *checks])
         assert result.exit_code == 0, result.output
         assert "compiles to the certified program" in result.stdout
