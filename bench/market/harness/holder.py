@@ -43,6 +43,9 @@ class _Store:
     def reservable(self) -> int:
         return self.capacity
 
+    def is_limited_by_disk(self, purpose: object) -> bool:
+        return False
+
     def reserve(self, key: bytes, blobs: object) -> None:
         """Reserve nothing, since this store evicts nothing."""
 
