@@ -43,9 +43,9 @@ def prepare_script(
         is_named = re.search(rf"""["'=](\./)?{re.escape(entry.name)}["'/\\]""", text)
         if is_named and not os.path.lexists(directory / entry.name):
             copier.provide(entry, directory / entry.name)
-    for name in re.findall(r"""\.\./\.\./([^"'/\\]+)""", text):  # beside the folder, as seen from reproduce/
+    for name in re.findall(r"""\.\./\.\./([^"'/\\\n]+)""", text):  # beside the folder, as seen from reproduce/
         source, target = certified.parent / name, copier.root.parent / name
-        if source.exists() and not os.path.lexists(target):
+        if os.path.lexists(source) and not os.path.lexists(target):
             copier.provide(source, target)
     return copier.locate(beside) / script.name, directory
 

@@ -47,6 +47,6 @@ def test_a_published_script_finds_what_it_names(code: str, path: str, tmp_path: 
     published.mkdir(parents=True)
     (published / path).parent.mkdir()
     (published / path).write_text("found")
-    (published / "train.py").write_text(code)
+    (published / "train.py").write_text(f"# see ../../{'long ' * 60}\n{code}")
     _, directory = prepare_script(published / "train.py", (), published.parent, tmp_path / "scratch", {})
     assert (directory / path).read_text() == "found"
