@@ -190,3 +190,13 @@ CANARY = replace(
 """A canary network: public, runs changes before `MAINNET`, and has a lower minimum stake."""
 
 PRESETS = {preset.preset: preset for preset in (DEV, TESTNET, CANARY, MAINNET)}
+
+
+def week_blocks(network: Parameters) -> int:
+    """Return the blocks for which a worker with a stake may be away: a week, unless the network has chosen less."""
+    return network.disputes.clock_blocks
+
+
+def day_blocks(network: Parameters) -> int:
+    """Return a seventh of `week_blocks`."""
+    return week_blocks(network) // 7

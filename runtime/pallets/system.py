@@ -39,7 +39,7 @@ PALLET = Pallet("system")
 SPEC_VERSION = 1
 """What extrinsics are signed for, as Substrate's transaction version. It changes only when a call is encoded otherwise,
 since then every program that signs must change, too."""
-RULES_VERSION = 7
+RULES_VERSION = 8
 """The runtime version that this code becomes when it is sealed. Until then it is a draft."""
 UNCHANGED_SINCE = RULES_VERSION
 """The lowest version whose blocks this code executes. Sealed runtimes execute all others."""
