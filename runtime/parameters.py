@@ -17,6 +17,8 @@ PARTS = 1_000_000_000
 TOKEN = 1_000_000_000
 """Units per SOLV."""
 
+WEEK_MILLISECONDS = 168 * 3_600_000
+
 
 class BlockParameters(Record):
     """Block limits, slot duration and history length."""
@@ -200,3 +202,8 @@ def week_blocks(network: Parameters) -> int:
 def day_blocks(network: Parameters) -> int:
     """Return a seventh of `week_blocks`."""
     return week_blocks(network) // 7
+
+
+def hour_blocks(network: Parameters) -> int:
+    """Return the blocks that a third party has, which risks only a bond: an hour on a public network."""
+    return min(network.disputes.reveal_blocks, week_blocks(network))

@@ -28,7 +28,7 @@ from solvent.runtime.crypto import from_ss58
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context, EventRecord, InvariantBroken, Pallet
 from solvent.runtime.parameter_migration import migrate_parameters
-from solvent.runtime.parameters import DEV, PARTS, TESTNET, Parameters
+from solvent.runtime.parameters import DEV, PARTS, PRESETS, TESTNET, WEEK_MILLISECONDS, Parameters
 from solvent.runtime.state import Map, State, Value
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.program import MAX_EXACT_INPUTS
@@ -279,6 +279,19 @@ def admit_deep_programs(state: State) -> None:
     if blobs.maximum_items == DEV.blobs.maximum_items:
         blobs = replace(blobs, maximum_items=MAX_EXACT_INPUTS)
     PARAMETERS.put(state, replace(network, block=block, blobs=blobs))
+
+
+@PALLET.on_upgrade(8)
+def give_workers_a_week(state: State) -> None:
+    """Raise the time for which a worker with a stake may be away to a week (`parameters.week_blocks`).
+
+    A development chain keeps its short time, and so does a network that has chosen its own.
+    """
+    network = PARAMETERS.get(state)
+    is_default = network.disputes.clock_blocks == PRESETS[network.preset].disputes.clock_blocks
+    if is_default and not network.block.instant_finality:
+        week = -(-WEEK_MILLISECONDS // network.block.slot_milliseconds)
+        PARAMETERS.put(state, replace(network, disputes=replace(network.disputes, clock_blocks=week)))
 
 
 @PALLET.genesis
