@@ -6,7 +6,8 @@ empty, and its weight is missing from every finality vote.
 - A member's seat *expires* `silence_blocks` after it was seated or last seen. Each of its blocks renews it.
 - So does `report_presence`, shortly before the expiry. Rivals can keep a member's blocks off the chain by building on
   their parents, but any author can include that call.
-- An election marks members with expired seats as *absent*, within a budget (`mark_absent`). They are not slashed.
+- An election marks members with expired seats as *absent*, within a budget, unless the set needs them as its reserve
+  (`mark_absent`). They are not slashed.
 - An absent validator stays a candidate. After `report_presence`, the next election considers it again.
 
 Expiry counts `system.CLOCK`, which stands still without finality. So a minority cannot remove the others on its fork.
@@ -15,7 +16,7 @@ Nothing here emits an event, since released workers fail on unknown ones.
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Sequence
 
 from solvent.runtime import lottery
 from solvent.runtime.codec import AccountId, Record, replace
@@ -169,9 +170,20 @@ def mark_absent(ctx: Context, standing: Container[bytes]) -> None:
     removed = _weight_removed_after(state, era - parameters(state).unbonding_eras)
     total = removed + sum(member.weight for member in members)
     for member in sorted(expired, key=lambda one: (expiries[one.account], one.weight, one.account)):
-        if 3 * (removed + member.weight) < total:
+        others = [other for other in members if other.account != member.account]
+        if 3 * (removed + member.weight) < total and not _is_reserve(member.weight, [one.weight for one in others]):
             removed += member.weight
+            members = others
             ABSENT.put(state, member.account, Absence(era=era, weight=member.weight))
+
+
+def _is_reserve(weight: int, others: Sequence[int]) -> bool:
+    """Return whether the ``others`` could lose one of their own only with the vote of a member of this ``weight``.
+
+    Without finality nobody is elected, so a removed member could not come back to restore it.
+    """
+    remaining = sum(others)
+    return any(remaining <= 3 * lost < remaining + weight for lost in others)
 
 
 def _weight_removed_after(state: State, era: int) -> int:

@@ -32,7 +32,7 @@ def short_seats(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def network(short_seats: None) -> LotteryNetwork:
-    return build_network([10_000, 10_000, 10_000, 1_000])
+    return build_network([11_000, 10_000, 10_000, 1_000])
 
 
 def build_network(stakes: list[int], **consensus: int) -> LotteryNetwork:
@@ -266,6 +266,35 @@ def test_a_member_that_exceeds_the_budget_does_not_shield_a_smaller_one() -> Non
     network.run(2 * ERA)
     leave(network, SMALL)
     assert network.absent() == [1, SMALL]
+
+
+# --- the reserve
+
+
+@pytest.mark.usefixtures("short_seats")
+@pytest.mark.parametrize("stakes", [[10_000] * 4, [10_000, 10_000, 10_000, 1_000], [34_000, 33_000, 23_000, 10_000]])
+def test_a_member_stays_in_the_set_if_its_return_would_restore_finality(stakes: list[int]) -> None:
+    network = build_network(stakes)
+    network.switch_off(3)
+    network.run(REMOVAL)
+    network.switch_off(1)
+    network.run(ERA)
+    stalled = system.FINALIZED.get(network.state)
+    network.run(ERA)
+    assert system.FINALIZED.get(network.state) == stalled
+    network.switch_on(3)
+    network.run(ERA)
+    assert system.FINALIZED.get(network.state) > stalled
+    assert not network.ever_absent
+
+
+@pytest.mark.usefixtures("short_seats")
+def test_one_of_five_equal_members_is_removed_but_not_a_second() -> None:
+    network = build_network([10_000] * 5, unbonding_eras=2)
+    leave(network, 4)
+    network.switch_off(3)
+    network.run(REMOVAL + 2 * ERA)
+    assert network.absent() == [4]
 
 
 # --- the share of due blocks
