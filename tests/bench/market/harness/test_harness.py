@@ -46,7 +46,7 @@ def wealths(market: PalletMarket) -> dict[str, int]:
     return {name: market.wealth(name) for name in PEOPLE}
 
 
-@pytest.mark.thorough(except_cases=["7-mainnet", "7-dev"])
+@pytest.mark.thorough(except_cases=[f"{DRAFT}-mainnet", f"{DRAFT}-dev"])
 @pytest.mark.extended
 @pytest.mark.parametrize(
     ("version", "preset"), [*((one, "mainnet") for one in VERSIONS), (DRAFT, "testnet"), (DRAFT, "dev")]
