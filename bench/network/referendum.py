@@ -26,6 +26,8 @@ from solvent.runtime.parameters import TOKEN
 PAID = "//Newcomer"
 """An account without money."""
 AMOUNT = 50
+BALLOT = 700_000
+"""SOLV that reach the quorum of a test network."""
 PAYMENT, UPGRADE = 0, 1
 """Numbers of the two referenda: of equal proposals, the older one is put to the vote first."""
 
@@ -74,7 +76,7 @@ def vote(network: Voting, progress: Progress) -> Report:
     note(f"a payment of {AMOUNT} SOLV and runtime version {system.REHEARSAL} are proposed")
     for number in (PAYMENT, UPGRADE):
         wait(f"referendum {number} is open for voting", partial(is_held, number))
-        network.run_command("gov", "vote", str(number), "yes", "100", "--from", "//Charlie")
+        network.run_command("gov", "vote", str(number), "yes", str(BALLOT), "--from", "//Charlie")
         note(f"referendum {number} is voted for")
 
     def is_paid(node: str) -> bool:

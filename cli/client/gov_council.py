@@ -34,6 +34,8 @@ def council(url: str, as_json: bool) -> None:
         for entry in document["accounts"]
     ]
     say(f"The council has {document['seats']} seats; next election {clock.until(document['termEnd'])}")
+    if int(document.get("leastSupport", 0)):
+        say(f"A seat needs a support of {show_amount(int(document['leastSupport']), 'up')}")
     if rows:
         print_table("", ("account", ">support", "", ""), rows)
     else:

@@ -80,6 +80,9 @@ def print_referendum(clock: Clock, vote: dict[str, Any]) -> None:
     if vote["status"] == "voting":
         ending = "would pass" if vote["carried"] else "would not pass"
         say(f"  It {ending} now: it needs {share(vote['needed'])} approval ({THRESHOLDS[vote['threshold']]})")
+        if "quorum" in vote and int(vote["support"]) < int(vote["quorum"]):  # a node of 0.7.0 names none
+            quorum, support = show_amount(int(vote["quorum"]), "up"), show_amount(int(vote["support"]), "down")
+            say(f"  It also needs yes votes with {quorum}, whatever their conviction, and has {support}")
         say(f"  If it passes, it takes effect {clock.until(vote['effective'])}")
         if vote["decision"]["problem"]:
             say(f"  It would have no effect now: {vote['decision']['problem']}")

@@ -97,6 +97,7 @@ class ReferendumJson(TypedDict):
       closed.
     - ``share`` is the ayes' share of the votes, and ``needed`` the share that passes at this turnout. Both are in parts
       per 10^9.
+    - ``support`` is the tokens that voted yes, whatever their conviction. It passes only if they reach ``quorum``.
     - ``carried`` is whether the referendum passed, or would pass now.
     """
 
@@ -115,6 +116,8 @@ class ReferendumJson(TypedDict):
     electorate: AmountJson
     share: int
     needed: int
+    support: AmountJson
+    quorum: AmountJson
     carried: bool
 
 
@@ -145,9 +148,11 @@ class MotionJson(TypedDict):
 
 class CouncilJson(TypedDict):
     """The council, with its number of ``seats``. ``accounts`` are ranked by support, members first. The next election
-    is at clock height ``termEnd``. ``runnersUp`` fill vacant seats, in this order."""
+    is at clock height ``termEnd``. A seat then needs ``leastSupport`` units. ``runnersUp`` fill vacant seats, in this
+    order."""
 
     seats: int
+    leastSupport: AmountJson
     termEnd: AmountJson
     accounts: list[CouncilSeatJson]
     runnersUp: list[AccountJson]

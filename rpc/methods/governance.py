@@ -115,6 +115,7 @@ def members(node: NodeView) -> CouncilJson:
     supported = (account for account in others if council.support_of(state, account))
     return {
         "seats": council.SEATS.get(state),
+        "leastSupport": str(council.least_support(state)),
         "termEnd": str(council.TERM_END.get(state)),
         "accounts": [
             {
@@ -248,6 +249,7 @@ def _free_from(state: State, vote: democracy.Cast) -> int:
     if record is None:
         return 0  # forgotten, with all that its votes had locked
     if record.status == democracy.ReferendumStatus.VOTING:
-        word = democracy.ReferendumStatus.PASSED if is_winning(state, record) else democracy.ReferendumStatus.REJECTED
+        wins = is_winning(state, vote.referendum, record)
+        word = democracy.ReferendumStatus.PASSED if wins else democracy.ReferendumStatus.REJECTED
         record = replace(record, status=str(word))
     return democracy.free_from(record, vote)

@@ -38,13 +38,11 @@ def electorate_of(state: State, referendum: Referendum) -> int:
     return referendum.electorate or balances.ISSUANCE.get(state)
 
 
-def is_winning(state: State, referendum: Referendum) -> bool:
+def is_winning(state: State, number: int, referendum: Referendum) -> bool:
     """Return whether the vote was carried, or would be if it ended now."""
     if referendum.status != democracy.ReferendumStatus.VOTING:
         return referendum.status in democracy.CARRIED
-    return democracy.is_carried(
-        referendum.threshold, referendum.ayes, referendum.nays, electorate_of(state, referendum)
-    )
+    return democracy.is_passing(state, number, referendum)
 
 
 def render_referendum(state: State, number: int, referendum: Referendum) -> ReferendumJson:
@@ -66,7 +64,9 @@ def render_referendum(state: State, number: int, referendum: Referendum) -> Refe
         "electorate": str(electorate),
         "share": PARTS * ayes // (ayes + nays) if ayes + nays else 0,
         "needed": democracy.needed_share(referendum.threshold, turnout, electorate),
-        "carried": is_winning(state, referendum),
+        "support": str(sum(referendum.ayes)),
+        "quorum": str(democracy.quorum_of(state, number, electorate)),
+        "carried": is_winning(state, number, referendum),
     }
 
 

@@ -1132,9 +1132,9 @@ export interface Constant { name: string; value: unknown }
 
 /**
  * The council, with its number of `seats`. `accounts` are ranked by support, members first. The next election is at
- * clock height `termEnd`. `runnersUp` fill vacant seats, in this order.
+ * clock height `termEnd`. A seat then needs `leastSupport` units. `runnersUp` fill vacant seats, in this order.
  */
-export interface Council { seats: number; termEnd: string; accounts: Array<CouncilSeat>; runnersUp: Array<string>; motions: Array<Motion> }
+export interface Council { seats: number; leastSupport: string; termEnd: string; accounts: Array<CouncilSeat>; runnersUp: Array<string>; motions: Array<Motion> }
 
 /** A council member or candidate, and its support from all ballots, in units. */
 export interface CouncilSeat { account: string; support: string; isMember: boolean; isCandidate: boolean }
@@ -1703,10 +1703,11 @@ export interface Record { name: string; fields: Array<Field>; docs: string; enco
  * voter's choice of how long to lock its tokens. - `lockBlocks` is, by conviction, for how many clock blocks after
  * `end` a winning vote stays locked. - `turnout` is the tokens behind those votes. `electorate` is all tokens that
  * exist, or that existed when voting closed. - `share` is the ayes' share of the votes, and `needed` the share that
- * passes at this turnout. Both are in parts per 10^9. - `carried` is whether the referendum passed, or would pass now.
+ * passes at this turnout. Both are in parts per 10^9. - `support` is the tokens that voted yes, whatever their
+ * conviction. It passes only if they reach `quorum`. - `carried` is whether the referendum passed, or would pass now.
  * - `status`: voting, passed, rejected, enacted, failed, cancelled; later releases may add values
  */
-export interface Referendum { number: number; decision: Decision; status: string; threshold: "approve" | "majority" | "object"; origin: "public" | "council"; begun: string; end: string; effective: string; lockBlocks: Array<string>; ayes: string; nays: string; turnout: string; electorate: string; share: number; needed: number; carried: boolean }
+export interface Referendum { number: number; decision: Decision; status: string; threshold: "approve" | "majority" | "object"; origin: "public" | "council"; begun: string; end: string; effective: string; lockBlocks: Array<string>; ayes: string; nays: string; turnout: string; electorate: string; share: number; needed: number; support: string; quorum: string; carried: boolean }
 
 /** A register that holds an f32, f64, i32 or u32. */
 export interface Register { register: number; kind: string; bits: string; decimal: string }

@@ -37,6 +37,9 @@ export function councilList(council) {
       members.map((candidate) => candidateRow(candidate, maximum)),
       free ? h("li", { class: "member free", key: "free" }, format.count(free, "vacant seat")) : null,
     ),
+    Number(council.leastSupport)
+      ? h("p", { class: "dim" }, "A seat needs a support of ", ui.roundedAmount(council.leastSupport, "up"), ".")
+      : null,
     others.length
       ? [
           h("h3", { class: "runners-up" }, "Runners-up and other candidates"),

@@ -20,10 +20,17 @@ export function referendumBadge(referendum) {
   return referendum.carried ? ui.badge("carried", "good", "passing") : ui.badge("not carried", "plain", "not passing");
 }
 
-/** Explain a referendum's approval threshold. */
+/** Explain what a referendum needs to pass. */
 export function thresholdText(referendum) {
-  if (referendum.threshold === "majority")
-    return "Simple majority: it passes with more yes than no votes, at any turnout.";
+  if (!Number(referendum.quorum)) return majorityText(referendum);
+  const [quorum, support] = [referendum.quorum, referendum.support].map((units) =>
+    format.percent(units, referendum.electorate),
+  );
+  return `${majorityText(referendum)} At least ${quorum} of all tokens must vote yes; ${support} have.`;
+}
+
+function majorityText(referendum) {
+  if (referendum.threshold === "majority") return "Simple majority: it needs more yes than no votes.";
   const turnout = `${format.percent(referendum.turnout, referendum.electorate)} of all tokens`;
   if (referendum.threshold === "approve")
     return `Supermajority to approve: the lower the turnout, the more yes votes are needed. Turnout is ${turnout}.`;

@@ -1,8 +1,8 @@
 """Council pallet: an elected body that starts referenda and approves treasury payments.
 
 A *ballot* names up to sixteen accounts, and splits the tokens that it locks equally among them. At the end of a term
-the candidates with the most support take the seats. The next ones are the *runners-up*, who fill vacancies. Tokens that
-counted in an election stay locked for the term.
+the candidates with the most support take the seats, if they have `least_support`. The next ones are the *runners-up*,
+who fill vacancies. Tokens that counted in an election stay locked for the term.
 
 Storage:
 
@@ -29,7 +29,7 @@ Start at `elections.hold_election`, then read `motions`. `storage` has the decla
 # mypy: implicit-reexport
 # fmt: off
 from solvent.runtime.pallets.council.elections import (
-    Elect, Retire, Stand, rank, support_of, was_counted, weight_per_name,
+    Elect, Retire, Stand, least_support, rank, support_of, was_counted, weight_per_name,
 )
 from solvent.runtime.pallets.council.motions import Move, Speak, needed_ayes
 from solvent.runtime.pallets.council.storage import (

@@ -8,7 +8,7 @@ from typing import Any
 from solvent.runtime.codec import U63, AccountId, Record
 from solvent.runtime.crypto import from_ss58
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import governance, system
+from solvent.runtime.pallets import balances, governance, system
 from solvent.runtime.pallets.council.storage import (
     BALLOTS,
     CANDIDATES,
@@ -153,6 +153,16 @@ def supported(state: State, accounts: Iterable[bytes]) -> list[bytes]:
     return rank(state, [account for account in accounts if support_of(state, account)])
 
 
+def least_support(state: State) -> int:
+    """Return the units of support that a seat needs at the next election.
+
+    A ballot is split among its names, and fewer than a majority of the seats decide nothing. So that majority needs the
+    quorum together, as a referendum does. A quorum for each seat would leave a large council empty.
+    """
+    majority = governance.parameters(state).seats // 2 + 1
+    return -(-governance.compute_quorum(state, balances.ISSUANCE.get(state)) // majority)
+
+
 def _add_support(state: State, account: bytes, change: int) -> None:
     support = support_of(state, account) + change
     if support:
@@ -180,7 +190,8 @@ def hold_election(ctx: Context) -> None:
     parameters = governance.parameters(state)
     candidates = CANDIDATES.get(state)
     ctx.consume(CALLS["council.election.candidate"] * len(candidates))
-    ranked = tuple(supported(state, candidates))
+    least = least_support(state)
+    ranked = tuple(account for account in supported(state, candidates) if support_of(state, account) >= least)
     members = ranked[: parameters.seats]
     RUNNERS_UP.put(state, ranked[parameters.seats :])
     until = ctx.clock + (parameters.term_blocks if members else min(parameters.launch_blocks, parameters.term_blocks))

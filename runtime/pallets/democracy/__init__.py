@@ -20,7 +20,7 @@ Calls:
 
 The statuses of a referendum::
 
-    voting          -> passed     the voting period ends, and the tally meets the threshold
+    voting          -> passed     the voting period ends, and the tally meets the quorum and the threshold
     voting          -> rejected   the voting period ends, and it does not
     passed          -> enacted    the enactment delay ends
     passed          -> failed     the enactment delay ends, but the decision is no longer valid
@@ -39,7 +39,7 @@ from solvent.runtime.pallets.democracy.decisions import CancelReferendum, Decisi
 from solvent.runtime.pallets.democracy.effects import changed_group, group_of, require_possible
 from solvent.runtime.pallets.democracy.hooks import total_deposit, proposal_reason, ranked_proposals
 from solvent.runtime.pallets.democracy.pruning import OLDEST, forget_referendum
-from solvent.runtime.pallets.democracy.referenda import begin_referendum
+from solvent.runtime.pallets.democracy.referenda import begin_referendum, is_passing, quorum_of
 from solvent.runtime.pallets.democracy.storage import (
     CANCELLED, CARRIED, ENACTED, FAILED, NEXT_LAUNCH, NOBODY, PALLET, PROPOSALS, REFERENDA, REFERENDUM_COUNT, RUNNING,
     VOTERS, WAITING, Cast, Proposal, Referendum, ReferendumStatus, Voter,

@@ -7,7 +7,7 @@ from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, governance, system
 from solvent.runtime.pallets.democracy.effects import enact
-from solvent.runtime.pallets.democracy.referenda import begin_referendum, end_referendum
+from solvent.runtime.pallets.democracy.referenda import begin_referendum, end_referendum, is_passing
 from solvent.runtime.pallets.democracy.storage import (
     DUES,
     ENACTED,
@@ -30,7 +30,7 @@ from solvent.runtime.pallets.democracy.storage import (
     ReferendumEnacted,
     ReferendumEnded,
 )
-from solvent.runtime.pallets.democracy.threshold import APPROVE, is_carried
+from solvent.runtime.pallets.democracy.threshold import APPROVE
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -104,7 +104,7 @@ def process_dues(ctx: Context) -> None:
 
 def _close_voting(ctx: Context, number: int, referendum: Referendum) -> None:
     """Tally a referendum, and schedule its enactment if it has passed."""
-    carried = is_carried(referendum.threshold, referendum.ayes, referendum.nays, balances.ISSUANCE.get(ctx.state))
+    carried = is_passing(ctx.state, number, referendum)
     end_referendum(ctx.state, number, referendum, PASSED if carried else REJECTED)
     effective = referendum.end + referendum.delay if carried else 0
     if carried:

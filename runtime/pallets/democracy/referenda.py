@@ -10,8 +10,10 @@ from solvent.runtime.pallets import balances, governance
 from solvent.runtime.pallets.democracy.decisions import Decision
 from solvent.runtime.pallets.democracy.storage import (
     DUES,
+    FIRST_WITH_QUORUM,
     MAXIMUM_OF_COUNCIL,
     MAXIMUM_REFERENDA,
+    PALLET,
     REFERENDA,
     REFERENDUM_COUNT,
     RUNNING,
@@ -22,7 +24,7 @@ from solvent.runtime.pallets.democracy.storage import (
     TooManyReferenda,
     UnknownReferendum,
 )
-from solvent.runtime.pallets.democracy.threshold import NOTHING, add
+from solvent.runtime.pallets.democracy.threshold import NOTHING, add, is_carried
 from solvent.runtime.state import State
 
 
@@ -55,6 +57,24 @@ def begin_referendum(ctx: Context, decision: Decision, threshold: str, origin: s
     DUES.schedule(state, end, Due(referendum=number, status=VOTING))
     ctx.deposit(ReferendumBegan(referendum=number, threshold=threshold, origin=origin, end=end))
     return number
+
+
+@PALLET.on_upgrade(8)
+def spare_open_referenda(state: State) -> None:
+    """Let the referenda that have begun keep their rule: their voters knew of no quorum."""
+    FIRST_WITH_QUORUM.put(state, REFERENDUM_COUNT.get(state))
+
+
+def quorum_of(state: State, number: int, electorate: int) -> int:
+    """Return the units that must vote aye in a referendum, whatever their conviction."""
+    return governance.compute_quorum(state, electorate) if number >= FIRST_WITH_QUORUM.get(state) else 0
+
+
+def is_passing(state: State, number: int, referendum: Referendum) -> bool:
+    """Return whether a referendum would pass if its vote ended now: it has its quorum and its majority."""
+    electorate = balances.ISSUANCE.get(state)
+    has_quorum = sum(referendum.ayes) >= quorum_of(state, number, electorate)
+    return has_quorum and is_carried(referendum.threshold, referendum.ayes, referendum.nays, electorate)
 
 
 def end_referendum(state: State, number: int, found: Referendum, status: str) -> None:

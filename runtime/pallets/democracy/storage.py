@@ -132,6 +132,8 @@ NEXT_LAUNCH = PALLET.value("next_launch", U63, 0)
 """The clock height at which the next public proposal is put to the vote."""
 REFERENDUM_COUNT = PALLET.value("referendum_count", U63, 0)
 """The next referendum's number."""
+FIRST_WITH_QUORUM = PALLET.value("first_with_quorum", U63, 0)
+"""The number of the first referendum that needs the quorum. Earlier ones began without that rule."""
 REFERENDA: Map[int, Referendum] = PALLET.map("referenda", U63, Referendum)
 """Referenda that are not pruned yet (`pruning`): at least those of the last year."""
 RUNNING: Value[tuple[int, ...]] = PALLET.value("running", tuple[U63, ...], ())

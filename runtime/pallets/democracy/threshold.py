@@ -49,7 +49,7 @@ def count(stakes: Sequence[int]) -> int:
 
 
 def is_carried(threshold: str, ayes: Sequence[int], nays: Sequence[int], electorate: int) -> bool:
-    """Return whether a vote is carried as it stands. ``electorate`` is all tokens, in units."""
+    """Return whether a vote has the majority that it needs. ``electorate`` is all tokens, in units."""
     aye_votes = count(ayes)
     nay_votes = count(nays)
     turnout = sum(ayes) + sum(nays)

@@ -1,6 +1,6 @@
 """Governance pallet: governance parameters, the bounds on what referenda may change, and voters' locks.
 
-Storage: the governance parameters (``figures``), and each account's `LOCKS`.
+Storage: the governance parameters (``figures``), the `quorum`, and each account's `LOCKS`.
 
 There are no calls. The pallet serves three others: `democracy` has the referenda, `council` the council, and `payments`
 the treasury's spending.
@@ -18,6 +18,7 @@ declarations.
 # fmt: off
 from solvent.runtime.pallets.governance.bounds import Bound, Change, apply_changes, bounds_for
 from solvent.runtime.pallets.governance.locks import backing, largest, lock_until, locks_of, refresh, set_lock
+from solvent.runtime.pallets.governance.quorum import compute_quorum
 from solvent.runtime.pallets.governance.storage import (
     FIGURES, LOCKS, PALLET, REASON, Lock, NoChange, OutOfBounds, UnknownParameter, parameters,
 )
