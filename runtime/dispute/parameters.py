@@ -16,9 +16,9 @@ class DisputeParameters(Record):
     replay_share: U32
     """Parts of the replay of the disputed segment, at the task's price, that the bond covers too."""
     reveal_blocks: U63
-    """Length of the reveal phase, which starts when the challenge window ends."""
+    """Length of the reveal phase, which starts when the challenge window ends, and a third party's time to move."""
     clock_blocks: U63
-    """Each party's time for all its moves, excluding replays."""
+    """The week: how long a worker with a stake may be away (`parameters.week_blocks`)."""
     gas_per_block: U63
     """Required replay speed. After a root, both parties get one block per such amount of gas before their
     clocks run."""
@@ -37,4 +37,4 @@ DEV_DISPUTES = DisputeParameters(
 """For a private chain, whose blocks are sealed as fast as extrinsics arrive."""
 
 LIVE_DISPUTES = replace(DEV_DISPUTES, bond=100 * 10**9, reveal_blocks=300, clock_blocks=1_800)
-"""For public networks with two-second blocks: each party has an hour for all its moves, and the bond is substantial."""
+"""For public networks with two-second blocks: the bond is substantial. Migrations raise both times."""

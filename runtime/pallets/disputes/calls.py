@@ -8,7 +8,7 @@ from solvent.runtime.dispute.moves import Move, OpenOperand, OpenValue, Party, P
 from solvent.runtime.dispute.records import Cursor, Game, Verdict
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.disputes.clocks import put_open_dispute, start_clock, stop_clock
+from solvent.runtime.pallets.disputes.clocks import charge_move, put_open_dispute, start_clock
 from solvent.runtime.pallets.disputes.fees import bill_challenger, replenish_bond
 from solvent.runtime.pallets.disputes.outcome import require_open, resolve
 from solvent.runtime.pallets.disputes.storage import (
@@ -73,7 +73,7 @@ def play(ctx: Context, origin: AccountId, args: Play) -> None:
     if mover is Party.CHALLENGER:
         replenish_bond(ctx, args.dispute, dispute, weigh_game(ctx.state, args))
     bill_challenger(ctx, args.dispute, dispute)
-    dispute = replace(stop_clock(ctx, dispute, mover), moves=dispute.moves + 1)
+    dispute = replace(charge_move(ctx, dispute, mover), moves=dispute.moves + 1)
     if isinstance(after, Verdict):
         _log_move(ctx, args, dispute, mover, None, game.cursor)
         resolve(ctx, args.dispute, dispute, after)

@@ -1,13 +1,15 @@
 """Dispute clocks: each party's time budget, and when it loses by timeout.
 
-Each party has a budget of blocks on the chain's clock, which runs slower while blocks are full (`system.CLOCK`). Time
-for replays comes on top. Each root that is due costs both parties a replay: the defender to answer, and the challenger
-to compare. A party does a task's replays one after the other, and none of its clocks in that task runs until it has had
-time for all of them. Otherwise a few dozen sham disputes about different segments would overload an honest worker.
+Each party has a budget of blocks on the chain's clock, which runs slower while blocks are full (`system.CLOCK`).
 
-Replays in other tasks add no time: a party could choose those tasks, and make them as large as it likes. Instead, a
-worker of the task shares its machine equally among its jobs, so its replay time is multiplied by their number. Anybody
-else has chosen to challenge, and gets the plain time.
+- A worker with a stake in the task has a week. Each of its moves gives it a day back, up to the week.
+- A third party risks only a bond. It has an hour, plus all the time that its opponent has used.
+
+Without these additions, a cheat would move whenever its opponent has just switched off.
+
+Time for replays comes on top. Each root that is due costs both parties a replay: the defender to answer, and the
+challenger to compare. A party does a task's replays one after the other, and none of its clocks in that task runs until
+it has had time for all of them. Otherwise sham disputes about the segments of a very large task would overload it.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from solvent.runtime.dispute.game import turn
 from solvent.runtime.dispute.moves import Party, Phase
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import tasks, workers
+from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.disputes.storage import (
     DISPUTES,
     GAMES,
@@ -29,7 +31,7 @@ from solvent.runtime.pallets.disputes.storage import (
     parameters,
 )
 from solvent.runtime.pallets.tasks.storage import RECOMPUTATION
-from solvent.runtime.pallets.workers.bonds import count_jobs
+from solvent.runtime.parameters import day_blocks, hour_blocks, week_blocks
 from solvent.runtime.state import State
 from solvent.runtime.vm.gas import gas_units
 
@@ -78,6 +80,34 @@ def put_open_dispute(state: State, number: int, dispute: Dispute, game: Game) ->
     TIMEOUTS.schedule(state, dispute.deadline, Timeout(dispute=number, moves=dispute.moves))
 
 
+def has_stake(state: State, task_id: bytes, who: bytes) -> bool:
+    """Return whether an account is a worker of a task, and not a third party."""
+    return workers.LOCKS.contains(state, (who, task_id))
+
+
+def first_budget(state: State, task_id: bytes, who: bytes) -> int:
+    """Return the blocks on a challenger's clock when its dispute begins."""
+    network = system.parameters(state)
+    return week_blocks(network) if has_stake(state, task_id, who) else hour_blocks(network)
+
+
+def charge_move(ctx: Context, dispute: Dispute, mover: Party) -> Dispute:
+    """Stop the clock after a move, and add what a move earns: a day for a worker, its duration for a third party."""
+    network = system.parameters(ctx.state)
+    stopped = stop_clock(ctx, dispute, mover)
+
+    def with_day(blocks: int) -> int:
+        return max(min(blocks + day_blocks(network), week_blocks(network)), blocks)
+
+    is_worker = has_stake(ctx.state, dispute.task, dispute.challenger)  # a defender always is
+    if mover is Party.CHALLENGER:
+        return replace(stopped, challenger_blocks=with_day(stopped.challenger_blocks)) if is_worker else stopped
+    waited = 0 if is_worker else dispute.defender_blocks - stopped.defender_blocks
+    return replace(
+        stopped, defender_blocks=with_day(stopped.defender_blocks), challenger_blocks=stopped.challenger_blocks + waited
+    )
+
+
 def stop_clock(ctx: Context, dispute: Dispute, mover: Party) -> Dispute:
     """Deduct the turn's duration from the mover's clock."""
     used = max(ctx.clock - dispute.since, 0)
@@ -119,8 +149,6 @@ def owe_replay(ctx: Context, task_id: bytes, who: bytes, game: Game) -> None:
     blocks += _preparation_blocks(ctx.state, task_id, game)
     if blocks == 0:
         return
-    if workers.LOCKS.contains(ctx.state, (who, task_id)):
-        blocks *= count_jobs(ctx.state, who)
     TASK_REPLAYS.put(ctx.state, (task_id, who), replays_done(ctx, task_id, who) + blocks)
 
 

@@ -15,7 +15,7 @@ from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, replace
 from solvent.runtime.dispute.game import open_game
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, groups, proofs, system, tasks, treasury, workers
-from solvent.runtime.pallets.disputes.clocks import due_gas, put_open_dispute, start_clock
+from solvent.runtime.pallets.disputes.clocks import due_gas, first_budget, put_open_dispute, start_clock
 from solvent.runtime.pallets.disputes.fees import bill_challenger, replenish_bond
 from solvent.runtime.pallets.disputes.open_disputes import join
 from solvent.runtime.pallets.disputes.outcome import STALE_AT_ONCE
@@ -44,6 +44,7 @@ from solvent.runtime.pallets.disputes.storage import (
 from solvent.runtime.pallets.proofs.board import owes
 from solvent.runtime.pallets.proofs.storage import FAILED
 from solvent.runtime.pallets.tasks.accounting import hold_from_bond, lacks_free_balance
+from solvent.runtime.parameters import week_blocks
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import Claim
@@ -234,7 +235,6 @@ def start(  # noqa: PLR0913 - a released signature cannot change
     Nobody has two such duties against one opponent at a time, so bonds still limit the number of disputes.
     """
     task = tasks.require_task(ctx.state, name)
-    limits = parameters(ctx.state)
     game = open_game(claim)
     number = NEXT.get(ctx.state)
     bond = compute_bond(ctx.state, task.price * due_gas(ctx, game))
@@ -256,8 +256,8 @@ def start(  # noqa: PLR0913 - a released signature cannot change
         opened=ctx.number,
         moves=0,
         waits_for="",
-        defender_blocks=limits.clock_blocks,
-        challenger_blocks=limits.clock_blocks,
+        defender_blocks=week_blocks(system.parameters(ctx.state)),
+        challenger_blocks=first_budget(ctx.state, name, challenger),
         since=0,
         deadline=0,
         ended=0,

@@ -11,7 +11,7 @@ from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Evidence, Game, Reason, Verdict
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, caps, proofs, treasury
-from solvent.runtime.pallets.disputes.clocks import prune_replays, stop_clock
+from solvent.runtime.pallets.disputes.clocks import has_stake, prune_replays, stop_clock
 from solvent.runtime.pallets.disputes.open_disputes import leave, walk
 from solvent.runtime.pallets.disputes.storage import (
     CHALLENGER_WON,
@@ -57,7 +57,7 @@ def process_timeouts(ctx: Context) -> None:
     for timeout in TIMEOUTS.drain(ctx, STALE_AT_ONCE * limit, limit * CALLS["disputes.timeout"]):
         ctx.consume(CALLS["disputes.stale"])
         dispute = DISPUTES.get(ctx.state, timeout.dispute)
-        if dispute is None or dispute.moves != timeout.moves:
+        if dispute is None or dispute.moves != timeout.moves or ctx.clock < dispute.deadline:
             continue
         game = GAMES.get(ctx.state, timeout.dispute)
         if game is None:
@@ -102,7 +102,10 @@ def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> No
     shortfall = dispute.bond - bond
     # Without the treasury's part, a cheat could gain time by disputing itself for free.
     to_treasury = 0
-    if not challenger_won:
+    is_silent = verdict.reason is Reason.SILENCE
+    if not challenger_won and is_silent and has_stake(ctx.state, dispute.task, dispute.challenger):
+        to_treasury = bond  # nobody earns from a worker's silence
+    elif not challenger_won:
         treasury_share = min(parameters(ctx.state).bond // 2, dispute.bond)
         to_treasury = max(treasury_share - shortfall, 0)
     if challenger_won and FROM_RESERVE.contains(ctx.state, number):
@@ -151,17 +154,18 @@ def has_outlived_proof(state: State, dispute: Dispute) -> bool:
 
 def on_proof_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:
     """Hand the verdict about a solver's checkpoint or magnitude to the proofs pallet."""
+    by_silence = verdict.reason is Reason.SILENCE
     if verdict.winner is Party.CHALLENGER:
         proofs.on_challenger_won(
             ctx,
             dispute.task,
             dispute.segment,
             dispute.challenger,
-            by_silence=verdict.reason is Reason.SILENCE,
+            by_silence=by_silence,
             is_magnitude=dispute.kind == MAGNITUDE,
         )
     else:
-        proofs.on_challenger_lost(ctx, dispute.task, dispute.segment, dispute.challenger)
+        proofs.on_challenger_lost(ctx, dispute.task, dispute.segment, dispute.challenger, by_silence)
 
 
 OWNERS[PROOF] = OWNERS[MAGNITUDE] = on_proof_decided

@@ -38,7 +38,7 @@ from solvent.runtime.pallets.proofs.witness import (
     witnessed_steps,
 )
 from solvent.runtime.pallets.tasks import Task
-from solvent.runtime.pallets.tasks.duties import OPEN_BET
+from solvent.runtime.pallets.tasks.duties import EXPOSE, OPEN_BET
 from solvent.runtime.pallets.transaction_payment import compute_duty_fee, prepay
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
@@ -177,9 +177,8 @@ def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
     index, audit = _require_passed_audit(board, origin)
     key = RoundKey(task=args.task, attempt=board.attempt, place=index)
     betting = ROUNDS.get(ctx.state, key) or EMPTY
-    bettors_blocks = OPEN_BET.blocks(system.parameters(ctx.state))
-    # The end of the phase is kept for the bettors, so that a verifier cannot answer too late for them to reveal.
-    deadline = board.window - bettors_blocks
+    network = system.parameters(ctx.state)
+    deadline = board.begun + EXPOSE.blocks(network)
     if not _is_revealing(ctx, board) or ctx.clock >= deadline or betting.exposed or audit.proven:
         raise NotRevealing(f"the board is {board.phase}; its verifiers open before clock height {deadline}")
     if forcing_commitment(args.secret, origin, args.task) != audit.forcing:
@@ -196,9 +195,10 @@ def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
     exposed = replace(betting, exposed=ctx.number, forced=forced, claim=claim, roots=args.roots)
     ROUNDS.put(ctx.state, key, exposed)
     ctx.deposit(WitnessExposed(task=args.task, verifier=origin, forced=forced, claim=claim))
-    # Once the last verifier has answered, only the bettors' time is left.
-    if all(_is_exposed(ctx.state, args.task, board, index) for index in unproven(board)):
-        board = replace(board, window=ctx.clock + bettors_blocks)
+    # The bettors also get the time that the verifier has used, or it could answer when they have just switched off.
+    end = ctx.clock + OPEN_BET.blocks(network) + (ctx.clock - board.begun)
+    if end > board.window or all(_is_exposed(ctx.state, args.task, board, index) for index in unproven(board)):
+        board = replace(board, window=end)
         proofs.AUDITS.put(ctx.state, args.task, board)
         schedule_jackpot_check(ctx, args.task, board, board.window)
     schedule_jackpot_check(ctx, args.task, board, ctx.clock)
@@ -255,7 +255,7 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     if not _is_revealing(ctx, board):
         raise NotRevealing(f"the board is {board.phase} until {board.window}")
     if not betting.exposed:
-        raise NotExposedYet("if the verifier lets its time pass, the commitment wins without being opened")
+        raise NotExposedYet("if the verifier lets its time pass, the bet is refunded without being opened")
     bet = next((other for other in betting.sealed if other.account == origin), None)
     if bet is None or commitment_of(args.task, args.verifier, args.witness, args.salt, origin) != bet.commitment:
         raise WrongOpening("witness and salt are not what this account committed to")
@@ -282,10 +282,7 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
 
 
 def forfeit_bet(ctx: Context, key: RoundKey, bet: Sealed, audit: Audit, price: int) -> None:
-    """Charge the audit's pay to a bet that found nothing, or was not revealed in time.
-
-    Blind bets against verifiers that may be offline cost that much each time, and win at most five times as much.
-    """
+    """Charge the audit's pay to a bet that found nothing, or was not revealed in time."""
     lost = min(audit.gas * price, bet.bond)
     balances.move_held(ctx, bet.account, bond_reason(key), groups.pot_of(ctx.state, key.task), lost)
     balances.release(ctx, bet.account, bond_reason(key), bet.bond - lost)

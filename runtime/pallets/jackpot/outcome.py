@@ -27,10 +27,11 @@ from solvent.runtime.pallets.proofs.board import (
     replace_verifier,
     schedule_jackpot_check,
 )
-from solvent.runtime.pallets.proofs.lost_disputes import record_loss
+from solvent.runtime.pallets.proofs.lost_disputes import is_forfeit, record_loss
 from solvent.runtime.pallets.proofs.rewards import jackpot_share
 from solvent.runtime.pallets.proofs.storage import PROOFS, REVEALING, WINDOW, Board
 from solvent.runtime.pallets.proofs.verdicts import slash_verifier
+from solvent.runtime.pallets.tasks.duties import EXPOSE, MISSED_MOVE, OPEN_BET
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -114,14 +115,16 @@ def _pay_winners(ctx: Context, key: RoundKey, betting: Round, board: Board) -> N
 def _refute(
     ctx: Context, key: RoundKey, loss_key: LossKey, betting: Round, task: tasks.Task, board: Board
 ) -> tuple[tasks.Task, Board]:
-    """Slash a verifier's whole stake, reward the challengers, refund unrevealed bets, and replace the verifier."""
+    """Slash a verifier's whole stake, reward those who refuted it, refund unrevealed bets, and replace it."""
     audit = board.audits[key.place]
-    reason = "withheld its witness" if not betting.exposed else "its witness is false"
     loss = LOSSES.get(ctx.state, loss_key)
+    by_silence = loss is None or is_forfeit(loss)
+    missed = MISSED_MOVE if betting.exposed else "withheld its witness"
+    reason = missed if by_silence else "its witness is false"
     challengers = tuple(bet.account for bet in betting.sealed) if loss is None else loss.winners
     for bet in betting.sealed:
         balances.release(ctx, bet.account, bond_reason(key), bet.bond)
-    task, board, split = slash_verifier(ctx, task, board, key.place, challengers)
+    task, board, split = slash_verifier(ctx, task, board, key.place, challengers, by_silence)
     if loss is not None:
         LOSSES.put(ctx.state, loss_key, replace(loss, share=split.share))
     ROUNDS.delete(ctx.state, key)
@@ -153,6 +156,20 @@ def end_windows_again(state: State) -> None:
             proofs.APPOINTMENTS.schedule(
                 state, now, proofs.Appointment(task=task_id, attempt=board.attempt, place=0, status=WINDOW)
             )
+
+
+@PALLET.on_upgrade(8)
+def add_week_to_bets(state: State) -> None:
+    """Restart the time of the boards that wait for a forcing secret or a bet. Each such board is scheduled."""
+    network = system.parameters(state)
+    now = system.CLOCK.get(state)
+    end = now + EXPOSE.blocks(network) + OPEN_BET.blocks(network)
+    for task_id in sorted({item.task for _, item in proofs.REVELATIONS.pending(state)}):
+        board = proofs.AUDITS.get(state, task_id)
+        if board is not None and board.phase == REVEALING and board.window > now:
+            proofs.AUDITS.put(state, task_id, replace(board, begun=now, window=end))
+            check = proofs.Appointment(task=task_id, attempt=board.attempt, place=len(board.audits), status=REVEALING)
+            proofs.REVELATIONS.schedule(state, end, check)
 
 
 def _refund_bets(ctx: Context, task_id: bytes, attempt: int, audits: int) -> None:

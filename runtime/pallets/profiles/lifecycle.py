@@ -38,9 +38,9 @@ from solvent.runtime.pallets.profiles.storage import (
     ProfilerReplaced,
     ProfileStood,
 )
-from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, Loss, LossKey, record_loss
+from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, Loss, LossKey, is_forfeit, record_loss
 from solvent.runtime.pallets.tasks import Duty, Task
-from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, PROFILE
+from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, MISSED_MOVE, PROFILE
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.state import State
 from solvent.runtime.vm.tolerance import MAX_DISTANCE
@@ -230,7 +230,7 @@ def _loss_key(key: ProfileKey) -> LossKey:
 
 def _refute(ctx: Context, key: ProfileKey, task: Task, profile: Profile, loss: Loss) -> None:
     """Slash a verifier's whole stake, pay up to half to those who refuted it, and let the task wait for another one."""
-    task, split = tasks.slash_worker(ctx, task, key.verifier, loss.winners)
+    task, split = tasks.slash_worker(ctx, task, key.verifier, loss.winners, by_silence=is_forfeit(loss))
     LOSSES.put(ctx.state, _loss_key(key), replace(loss, share=split.share))
     ctx.deposit(
         ProfileRefuted(
@@ -240,7 +240,7 @@ def _refute(ctx: Context, key: ProfileKey, task: Task, profile: Profile, loss: L
     _end_job(ctx, key, profile, REFUTED)
     new_reviewers = (who for who in loss.winners if who not in task.reviewers)
     task = replace(task, excluded=(*task.excluded, key.verifier), reviewers=(*task.reviewers, *new_reviewers))
-    tasks.seek_profile(ctx, task, "the profile is false")
+    tasks.seek_profile(ctx, task, f"the verifier {MISSED_MOVE}" if is_forfeit(loss) else "the profile is false")
 
 
 def prune_profiles(state: State, name: bytes, task: Task) -> None:

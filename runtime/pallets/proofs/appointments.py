@@ -20,11 +20,13 @@ from solvent.runtime.pallets.proofs.board import (
     end_window,
     forcing_beacon,
     is_doomed,
+    is_live,
     is_quiet,
     is_unaudited,
     put_audit,
     refresh_status,
     replace_verifier,
+    require_segments,
     search_blocks,
     watch_verifier,
 )
@@ -75,6 +77,25 @@ tasks.LATER_STAGES.append(APPOINTMENTS)
 def start_searches(state: State) -> None:
     """Start the `SEARCHES` queue at the current clock height."""
     SEARCHES.cursor.put(state, Cursor(block=system.CLOCK.get(state), index=0))
+
+
+@PALLET.on_upgrade(8)
+def add_week_to_verdicts(state: State) -> None:
+    """Give verifiers this version's time to open a witness or a dispute, and require the segments that were failed."""
+    network = system.parameters(state)
+    added = FOLLOW_UP.blocks(network) - network.market.dispute_opening_blocks
+    # A migration runs between two blocks, so the weight that this context counts is discarded.
+    ctx = Context(state, system.NUMBER.get(state), system.CLOCK.get(state), author=b"", parent_hash=b"")
+    for task_id in sorted({item.task for _, item in (*APPOINTMENTS.pending(state), *SEARCHES.pending(state))}):
+        board = AUDITS.get(state, task_id)
+        if board is None or not is_live(board):
+            continue
+        for place, audit in enumerate(board.audits):
+            if audit.status == REPLACED:
+                board = require_segments(board, audit.failed[:1])
+            elif added and audit.status in (CALLED, FAILED):
+                board = put_audit(ctx, task_id, board, place, replace(audit, deadline=audit.deadline + added))
+        AUDITS.put(state, task_id, board)
 
 
 @PALLET.on_initialize
@@ -156,7 +177,7 @@ def _on_audit_deadline(
         _open_audit(ctx, appointment, task, board, audit)
         return
     if audit.status == SEALED:
-        _call_for_witness(ctx, appointment, board, audit, market)
+        _call_for_witness(ctx, appointment, board, audit)
         return
     is_sample = audit.status == CALLED and tasks.options_of(ctx.state, appointment.task).full_audit
     duty = OPEN_SAMPLE if is_sample else OWED[audit.status]
@@ -175,7 +196,7 @@ def _open_audit(ctx: Context, appointment: Appointment, task: Task, board: Board
     if beacon is None:
         APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, appointment)
         return
-    deadline = ctx.clock + task.estimate.verdict_blocks
+    deadline = ctx.clock + _verdict_blocks(ctx.state, appointment.task, task, audit)
     put_audit(
         ctx, appointment.task, board, appointment.place, replace(audit, status=OPENED, beacon=beacon, deadline=deadline)
     )
@@ -183,15 +204,22 @@ def _open_audit(ctx: Context, appointment: Appointment, task: Task, board: Board
     ctx.deposit(AuditOpened(task=appointment.task, verifier=audit.verifier, beacon=beacon, deadline=deadline))
 
 
-def _call_for_witness(
-    ctx: Context, appointment: Appointment, board: Board, audit: Audit, market: MarketParameters
-) -> None:
+def _verdict_blocks(state: State, task_id: bytes, task: Task, audit: Audit) -> int:
+    """Return the time for a verdict. It grows if earlier verifiers have left several failed segments to audit."""
+    blocks = task.estimate.verdict_blocks
+    if tasks.options_of(state, task_id).full_audit:
+        return blocks
+    expected = 1 + workers.parameters(state).largest_audits
+    return blocks + blocks * max(len(audit.required) - expected, 0) // task.spec.audits
+
+
+def _call_for_witness(ctx: Context, appointment: Appointment, board: Board, audit: Audit) -> None:
     """Give a verifier the beacon that, with its forcing secret, selects the witness that it must open."""
     decider = forcing_beacon(ctx.state, appointment.task, board, audit)
     if decider is None:
         APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, appointment)
         return
-    deadline = ctx.clock + market.dispute_opening_blocks
+    deadline = ctx.clock + OPEN_WITNESS.blocks(system.parameters(ctx.state))
     put_audit(
         ctx,
         appointment.task,

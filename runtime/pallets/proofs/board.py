@@ -6,7 +6,7 @@ into `Board.audits`. Records are immutable, so a caller must continue with the t
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from solvent.runtime.codec import U32, U63, Hash, Record, encode, replace
@@ -201,6 +201,14 @@ def start_search(ctx: Context, name: bytes, board: Board) -> Board:
     return searching
 
 
+def require_segments(board: Board, segments: Iterable[int]) -> Board:
+    """Return a board on which every later verifier must audit these segments too, without storing it.
+
+    A segment that was ever failed stays required, so a cheat gains nothing if its accuser goes away or gives up.
+    """
+    return replace(board, required=tuple(sorted({*board.required, *segments} - {0})))  # everybody audits 0
+
+
 def replace_verifier(
     ctx: Context, name: bytes, task: Task, board: Board, place: int, parts: int, reason: str
 ) -> tuple[Task, Board]:
@@ -218,6 +226,7 @@ def replace_verifier(
     ctx.deposit(VerifierReplaced(task=name, verifier=audit.verifier, reason=reason, penalty=fine))
     if tasks.options_of(ctx.state, name).full_audit:  # or the board would grow by a share with every replacement
         audit = replace(audit, segments=audit.failed[:1], failed=audit.failed[:1], required=())
+    board = require_segments(board, audit.failed)
     board = put_audit(ctx, name, board, place, replace(audit, status=REPLACED, deadline=0))
     if board.phase != SEARCHING and not is_doomed(ctx.state, name, task):
         board = start_search(ctx, name, board)
@@ -333,7 +342,7 @@ def end_window(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board
         return
     network = system.parameters(ctx.state)
     end = ctx.clock + EXPOSE.blocks(network) + OPEN_BET.blocks(network)
-    revealing = replace(board, phase=REVEALING, window=end)
+    revealing = replace(board, phase=REVEALING, begun=ctx.clock, window=end)
     AUDITS.put(ctx.state, name, revealing)
     for when in (ctx.clock, end):
         schedule_jackpot_check(ctx, name, revealing, when)

@@ -58,6 +58,7 @@ from solvent.runtime.pallets.proofs.storage import (
     WrongStart,
 )
 from solvent.runtime.pallets.proofs.witness import witness_seal, witnessed_gas
+from solvent.runtime.pallets.tasks.duties import FOLLOW_UP
 from solvent.runtime.pallets.tasks.storage import DISPUTED, PROVED, TRAINING
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
@@ -229,10 +230,9 @@ def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None
     gas = tasks.replayed_gas(task.spec, task.estimate, segments)
     if not options.full_audit:  # a segment that every verifier must audit is rare, and not in an exact task's price
         gas = min(gas, task.estimate.audit_gas)
-    opening = workers.parameters(ctx.state).dispute_opening_blocks
     if args.failed:
         status = FAILED
-        deadline = ctx.clock + opening
+        deadline = ctx.clock + FOLLOW_UP.blocks(system.parameters(ctx.state))
     else:
         status = SEALED
         deadline = ctx.number  # not the verifier's: the hook looks for the beacon from then on

@@ -50,6 +50,7 @@ from solvent.runtime.pallets.proofs.storage import (
     WindowClosed,
 )
 from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.pallets.tasks.duties import MISSED_MOVE
 from solvent.runtime.vm.job import Claim
 
 
@@ -167,7 +168,7 @@ def on_state_rejected(ctx: Context, name: bytes, segment: int, reader: bytes) ->
         raise WindowClosed(f"the proof is {board.phase} or refuted")
     if reader in (task.solver, *task.excluded):
         raise RoleConflict("solvers of a task cannot reject its states")
-    doom(ctx, name, task, board, segment, reader, by_silence=True)
+    doom(ctx, name, task, board, segment, reader, by_silence=False)
 
 
 def _close_and_doom(ctx: Context, key: DisputeKey, by_silence: bool, is_magnitude: bool) -> None:
@@ -194,7 +195,7 @@ def doom(  # noqa: PLR0913 - a released signature cannot change
     Nobody is slashed here: open disputes and replays go on, and `verdicts.conclude` follows the last of them.
 
     :param by_silence: Whether the segment counts as conceded, not refuted. Besides a timeout, that covers a withheld
-        state, a wrong encrypted state, and an accusation that stands.
+        state and an accusation that stands.
     :param is_magnitude: Whether it lost over a magnitude, which contradicts no verifier's verdict.
     :param is_spared: Whether this loss only voids the proof, with no winner and no slash.
     """
@@ -202,7 +203,7 @@ def doom(  # noqa: PLR0913 - a released signature cannot change
     if is_spared:
         LOSSES.put(ctx.state, key, LOSSES.get(ctx.state, key) or EMPTY_LOSS)
     else:
-        record_loss(ctx.state, key, challenger, None if is_magnitude else segment, by_silence)
+        record_loss(ctx.state, key, challenger, None if is_magnitude and not by_silence else segment, by_silence)
     index = find_audit(board, challenger)
     if index is not None and board.audits[index].status in MAY_OBJECT:
         board = with_audit(board, index, replace(board.audits[index], status=CONFIRMED, deadline=0))
@@ -216,16 +217,18 @@ def doom(  # noqa: PLR0913 - a released signature cannot change
     schedule_conclusion(ctx, name, board)
 
 
-def on_challenger_lost(ctx: Context, name: bytes, segment: int, challenger: bytes) -> None:
+def on_challenger_lost(ctx: Context, name: bytes, segment: int, challenger: bytes, by_silence: bool = False) -> None:
     """Close a dispute that the solver won. Others may still dispute the segment.
 
-    If the challenger is a verifier that failed the segment, it loses its whole stake at once and is replaced.
+    If the challenger is a verifier that failed the segment, it loses its whole stake at once and is replaced. Its
+    successor must audit that segment.
     """
     task, board = _close_dispute(ctx, DisputeKey(task=name, segment=segment, challenger=challenger, is_demand=False))
     index = find_audit(board, challenger)
     if index is not None and board.audits[index].status == DISPUTING and segment in board.audits[index].failed:
-        task, _ = tasks.slash_worker(ctx, task, challenger, winners=())
-        task, board = replace_verifier(ctx, name, task, board, index, parts=0, reason="failed a segment that stands")
+        task, _ = tasks.slash_worker(ctx, task, challenger, winners=(), by_silence=by_silence)
+        reason = MISSED_MOVE if by_silence else "failed a segment that stands"
+        task, board = replace_verifier(ctx, name, task, board, index, parts=0, reason=reason)
     _resume(ctx, name, task, board)
 
 

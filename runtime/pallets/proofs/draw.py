@@ -9,8 +9,7 @@ away from one segment by making another one stand out:
 - in a tolerant task, those that moved the state farthest (Jia et al. 2021): one false segment pays best where it jumps;
 - one whose end the next one leaves as it is. From such a state, all NaN or a network of dead units, every later segment
   is right and costs nothing: one false segment that leads there would save the whole training;
-- in either mode, the one on which a verifier's report or pass was most recently refuted: nobody can hide a bad segment
-  by losing a dispute about it. If the proof has a standstill (the case above), the standstill is required instead.
+- every one that a verifier has ever failed, or on which a verifier lost a dispute (`board.require_segments`).
 """
 
 from __future__ import annotations
@@ -62,14 +61,12 @@ def audit_segments(spec: TaskSpec, audit: Audit, secret: bytes, options: Options
     return tuple(sorted({*drawn, *audit.required}))
 
 
-def required_segments(proof: Proof, largest: int, refuted: int = 0) -> tuple[int, ...]:
-    """Return the segments that every verifier must audit besides those that it draws.
+def required_segments(proof: Proof, largest: int) -> tuple[int, ...]:
+    """Return the segments of a new proof that every verifier must audit besides those that it draws.
 
     :param largest: How many of the segments with the largest magnitudes are required.
-    :param refuted: A segment on which a verifier was refuted, or 0. It is required unless the proof has a standstill.
     """
-    special = find_standstill(proof.checkpoints) or refuted
-    return tuple(sorted({*find_largest(proof.magnitudes, largest), special} - {0}))
+    return tuple(sorted({*find_largest(proof.magnitudes, largest), find_standstill(proof.checkpoints)} - {0}))
 
 
 def find_largest(magnitudes: Sequence[int], count: int) -> list[int]:

@@ -3,6 +3,9 @@
 A loss is recorded at once, but the slash comes only when all disputes and commitments about the proof have ended.
 All winners then share the reward. If only the first were paid, a cheat's accomplice, which needs no replay, would
 always be first.
+
+A worker that has only been silent may be honest, so nobody earns from its stake (`is_forfeit`). If one dispute refutes
+it, those against whom it stayed silent share too: otherwise a cheat would play only against its accomplice.
 """
 
 from __future__ import annotations
@@ -27,12 +30,12 @@ class LossKey(Record):
 
 
 class Loss(Record):
-    """The disputes that one worker has lost in one attempt. A lost magnitude is in neither list of segments."""
+    """The disputes that one worker has lost in one attempt. A refuted magnitude is in neither list."""
 
     winners: tuple[AccountId, ...]
     """The first `MAXIMUM_WINNERS` accounts that won against it."""
     refuted: tuple[U32, ...]
-    """The segments that the dispute game computed to be wrong."""
+    """The segments that the chain computed to be wrong, or wrongly encrypted."""
     conceded: tuple[U32, ...]
     """The segments that it lost otherwise: by a timeout, over a demanded state, or to an accusation."""
     share: U63
@@ -49,7 +52,7 @@ LOSSES: Map[LossKey, Loss] = PALLET.map("losses", LossKey, Loss)
 def record_loss(state: State, key: LossKey, winner: bytes, segment: int | None, by_silence: bool) -> None:
     """Record a lost dispute, without slashing yet. A winner counts once, however often it wins.
 
-    ``segment`` is None for a magnitude. It counts as conceded if it was lost ``by_silence``, and otherwise as refuted.
+    ``segment`` counts as conceded if it was lost ``by_silence``, else as refuted. A refuted magnitude has None.
     """
     loss = LOSSES.get(state, key) or EMPTY_LOSS
     if winner not in loss.winners and len(loss.winners) < MAXIMUM_WINNERS:
@@ -59,6 +62,11 @@ def record_loss(state: State, key: LossKey, winner: bytes, segment: int | None, 
     elif segment is not None and not by_silence and segment not in loss.refuted:
         loss = replace(loss, refuted=(*loss.refuted, segment))
     LOSSES.put(state, key, loss)
+
+
+def is_forfeit(loss: Loss) -> bool:
+    """Return whether a worker has lost by silence, and none of its segments was shown to be wrong."""
+    return bool(loss.conceded) and not loss.refuted
 
 
 def share_of(loss: Loss | None, challenger: bytes) -> int:

@@ -197,7 +197,7 @@ class Board(Record):
     since: U63
     """The block whose beacon draws the next verifiers."""
     begun: U63
-    """The clock height from which the latest search or challenge window counts."""
+    """The clock height from which the latest search, challenge window or phase ``revealing`` counts."""
     window: U63
     """The clock height at which the phase ``window`` or ``revealing`` ends; in a hearing, the block that began it."""
     disputes: U32

@@ -4,6 +4,7 @@ Start at `conclude`. A solver that lost a dispute as defender loses its whole st
 At most half goes to challengers. The rest pays the attempt's audits, so that the escrow still covers the next attempt,
 then the jackpot pool (the *pot*), the submitter and the treasury. A verifier whose own report, witness or pass was
 refuted loses its whole stake too. The pallet's docstring says what else counts as a loss of the solver.
+A stake that is lost by silence alone (`is_forfeit`) repays the audits, and rewards neither challengers nor submitter.
 
 A solver can lose a dispute about a true segment on purpose, so its loss proves nothing about verifiers that passed the
 segment. Unless they lose a dispute of their own (`jackpot.passes`), their audits are *voided* and repaid.
@@ -30,12 +31,12 @@ from solvent.runtime.pallets.proofs.board import (
     is_unaudited,
     replace_verifier,
     require_board,
+    require_segments,
     schedule_conclusion,
     with_audit,
 )
-from solvent.runtime.pallets.proofs.draw import required_segments
 from solvent.runtime.pallets.proofs.events import ProofVoided, VerifierRefuted
-from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, MAXIMUM_WINNERS, Loss, LossKey
+from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, MAXIMUM_WINNERS, Loss, LossKey, is_forfeit
 from solvent.runtime.pallets.proofs.rewards import pot_due
 from solvent.runtime.pallets.proofs.storage import (
     AUDITS,
@@ -54,6 +55,7 @@ from solvent.runtime.pallets.proofs.storage import (
 )
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.accounting import SlashSplit
+from solvent.runtime.pallets.tasks.duties import MISSED_MOVE
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -90,29 +92,28 @@ def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: 
     bettors = (bettor for list_bettors in BETTORS for bettor in list_bettors(ctx.state, key.task, board, index))
     winners = tuple(dict.fromkeys((*loss.winners, *bettors)))
     loss = replace(loss, winners=winners[:MAXIMUM_WINNERS])
-    task, board, split = slash_verifier(ctx, task, board, index, loss.winners)
+    task, board, split = slash_verifier(ctx, task, board, index, loss.winners, is_forfeit(loss))
     LOSSES.put(ctx.state, key, replace(loss, share=split.share))
     ctx.deposit(
         VerifierRefuted(
             task=key.task, verifier=key.loser, challengers=loss.winners, share=split.share, slashed=split.taken
         )
     )
-    _, proof, _ = require_board(ctx.state, key.task)
-    # Later verifiers audit this segment, so that nobody can hide a bad one by losing a dispute about it.
-    refuted = (*loss.refuted, *loss.conceded)[0]
-    board = replace(board, required=required_segments(proof, workers.parameters(ctx.state).largest_audits, refuted))
-    reason = "its report is false" if task.spec.mode == tasks.TOLERANT else "passed a false segment"
+    # Nobody can hide a bad segment by losing a dispute about it.
+    board = require_segments(board, (*loss.refuted, *loss.conceded))
+    refutation = "its report is false" if task.spec.mode == tasks.TOLERANT else "passed a false segment"
+    reason = MISSED_MOVE if is_forfeit(loss) else refutation
     _, board = replace_verifier(ctx, key.task, task, board, index, parts=0, reason=reason)
     return board
 
 
 def slash_verifier(
-    ctx: Context, task: Task, board: Board, place: int, winners: Sequence[bytes]
+    ctx: Context, task: Task, board: Board, place: int, winners: Sequence[bytes], by_silence: bool = False
 ) -> tuple[Task, Board, SlashSplit]:
     """Take a refuted verifier's stake. If that pays what the pot is due, the next audit can have a jackpot again."""
     audit = board.audits[place]
     due = pot_due(ctx.state, task, (audit,))
-    task, split = tasks.slash_worker(ctx, task, audit.verifier, winners, pot=due)
+    task, split = tasks.slash_worker(ctx, task, audit.verifier, winners, pot=due, by_silence=by_silence)
     left_after_winners = split.taken - split.share * len(winners)
     if 0 < due <= left_after_winners:
         board = with_audit(board, place, replace(audit, jackpot=0))
@@ -125,7 +126,9 @@ def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board
     if loss.winners or loss.conceded:
         with_verdict = (audit for audit in board.audits if audit.status != REPLACED and audit.segments)
         audit_fees = [(audit.verifier, audit.gas * task.spec.price_limit) for audit in with_verdict]
-        task, split = tasks.slash_worker(ctx, task, key.loser, loss.winners, audit_fees, pot=due_to_pot)
+        task, split = tasks.slash_worker(
+            ctx, task, key.loser, loss.winners, audit_fees, pot=due_to_pot, by_silence=is_forfeit(loss)
+        )
         LOSSES.put(ctx.state, key, replace(loss, share=split.share))
     else:
         # Without a slash, the escrow pays the pot.

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, replace
 from solvent.runtime.dispute.game import open_game
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import disputes, proofs, tasks, workers
+from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.pallets.disputes.clocks import owe_replay, replays_done
 from solvent.runtime.pallets.proofs import Audit, Proof
 from solvent.runtime.pallets.proofs.board import owes
@@ -31,6 +31,7 @@ from solvent.runtime.pallets.reports.storage import (
     UnknownReport,
 )
 from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.pallets.tasks.duties import CONTEST
 from solvent.runtime.pallets.workers.storage import RESERVED
 from solvent.runtime.state import State
 from solvent.runtime.vm.index import ProgramView
@@ -160,7 +161,7 @@ def _queue_defence(ctx: Context, accusation: _LiveReport) -> int:
     task_id = accusation.key.task
     comparison = _list_claims(ctx.state, accusation)[-1]  # its time includes the replays that it compares
     owe_replay(ctx, task_id, task.solver, open_game(comparison))
-    to_contest = workers.parameters(ctx.state).accusation_blocks + task.estimate.challenge_blocks
+    to_contest = CONTEST.blocks(system.parameters(ctx.state)) + task.estimate.challenge_blocks
     return replays_done(ctx, task_id, task.solver) + to_contest
 
 

@@ -6,7 +6,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Reason, Verdict
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import disputes, proofs, workers
+from solvent.runtime.pallets import disputes, proofs, system, workers
 from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.pallets.proofs import LOSSES, LossKey
 from solvent.runtime.pallets.proofs.challenges import doom
@@ -20,6 +20,7 @@ from solvent.runtime.pallets.reports.storage import (
     Report,
     ReportKey,
 )
+from solvent.runtime.pallets.tasks.duties import CONTEST
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -33,6 +34,20 @@ def process_accusations(ctx: Context) -> None:
         report = REPORTS.get(ctx.state, key)
         if report is not None and _accusation_stands(ctx, key, report):
             _uphold(ctx, key)
+
+
+@PALLET.on_upgrade(8)
+def add_week_to_accusations(state: State) -> None:
+    """Give the solvers that stand accused this version's time to contest."""
+    network = system.parameters(state)
+    added = CONTEST.blocks(network) - network.market.accusation_blocks
+    if not added:
+        return
+    for key in dict.fromkeys(key for _, key in ACCUSATIONS.pending(state)):
+        report = REPORTS.get(state, key)
+        if report is not None and report.until > system.CLOCK.get(state):
+            REPORTS.put(state, key, replace(report, until=report.until + added))
+            ACCUSATIONS.schedule(state, report.until + added, key)
 
 
 def live_board(state: State, key: ReportKey) -> Board | None:

@@ -178,6 +178,7 @@ def slash_worker(
     owed: Sequence[tuple[bytes, int]] = (),
     *,
     pot: int = 0,
+    by_silence: bool = False,
 ) -> tuple[Task, SlashSplit]:
     """Slash the whole stake of a worker whose own claim was refuted, or not defended, and end its job.
 
@@ -191,12 +192,14 @@ def slash_worker(
 
     Winners, verifiers and submitter may all be the worker's accomplices, and a sham dispute must still lose. So the
     refund never touches the `UNRECOVERABLE` part, and `stakes.solver_stake` is large enough that the audits do not.
+
+    A stake that is lost ``by_silence`` pays neither winners nor the submitter, so that nobody earns from an outage.
     """
     task_id = compute_task_id(task.spec)
     is_solver = who == task.solver
     stake = workers.locked(ctx.state, who, task_id)
 
-    share = compute_winner_share(stake, len(winners)) if winners else 0
+    share = compute_winner_share(stake, len(winners)) if winners and not by_silence else 0
     winner_role = PaymentRole.CHALLENGER if is_solver else PaymentRole.WHISTLEBLOWER
     payouts = [(winner, winner_role, share) for winner in winners]
     remaining = stake - share * len(winners)
@@ -211,7 +214,7 @@ def slash_worker(
     # The jackpot pool's payment counts towards the unrecoverable part, so it is not deducted from `remaining`.
     # If it exceeds that part, `_take` caps the refund at what the payouts leave, so the stake is never overspent.
     payouts.append((treasury.POT, PaymentRole.JACKPOT, min(pot, remaining)))
-    refundable = max(remaining - stake // UNRECOVERABLE, 0)
+    refundable = 0 if by_silence else max(remaining - stake // UNRECOVERABLE, 0)
     value = options_of(ctx.state, task_id).value if is_solver else 0
     refund = min(unrefunded_profile_cost(task) + value, refundable)
 

@@ -4,7 +4,8 @@
 others. Such a deadline is a `Duty`, and `accounting.fine_worker` takes its fine from the job's stake.
 
 A worker that a bonded party has challenged must defend its claim, or loses its whole stake (`accounting.slash_worker`).
-Such a deadline is a `Defence`.
+Such a deadline is a `Defence`. So that an outage costs no stake, a worker has a week for every defence, and for what
+it owes after its verdict (`parameters.week_blocks`). If it stays silent even so, nobody earns from that.
 
 This module is only the table. `assignment.process_turns` enforces a solver's duties, and the proofs and profiles
 pallets enforce a verifier's.
@@ -16,7 +17,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from solvent.runtime.market_parameters import PARTS, MarketParameters
-from solvent.runtime.parameters import Parameters
+from solvent.runtime.parameters import Parameters, hour_blocks, week_blocks
 
 Blocks = Callable[[Parameters], int]
 Parts = Callable[[MarketParameters], int]
@@ -52,6 +53,11 @@ class Defence(NamedTuple):
     """The work for which time is added to the base, in words; empty for none."""
     stake: str
     """What is lost if the deadline is missed, in words."""
+
+
+def _at_least_a_week(network: Parameters, blocks: int) -> int:
+    """Raise a time to a week, except on a development chain, where somebody watches it pass."""
+    return blocks if network.block.instant_finality else max(blocks, week_blocks(network))
 
 
 ACCEPT_TASK = Duty(
@@ -90,7 +96,7 @@ PROFILE = REPLAY._replace(deed="measure a task's noise", missed="gave no report"
 OPEN_WITNESS = Duty(
     who="verifier",
     deed="open its witness",
-    blocks=lambda network: network.market.dispute_opening_blocks,
+    blocks=lambda network: _at_least_a_week(network, network.market.dispute_opening_blocks),
     besides="",
     parts=lambda market: market.false_verdict_penalty,
     missed="opened no witness",
@@ -100,12 +106,15 @@ OPEN_SAMPLE = OPEN_WITNESS._replace(deed="open the sample of a full audit", part
 FOLLOW_UP = Duty(
     who="verifier",
     deed="dispute a segment that it failed",
-    blocks=lambda network: network.market.dispute_opening_blocks,
+    blocks=lambda network: _at_least_a_week(network, network.market.dispute_opening_blocks),
     besides="",
     parts=lambda market: market.false_verdict_penalty,
     missed="did not dispute what it failed",
 )
 DUTIES = (ACCEPT_TASK, TRAIN, ACCEPT_AUDIT, PROFILE, REPLAY, OPEN_WITNESS, OPEN_SAMPLE, FOLLOW_UP)
+
+MISSED_MOVE = "did not move in a dispute"
+"""The reason that events give for a worker whose clock has run out."""
 
 PLACE_STATE = Defence(
     who="solver",
@@ -117,7 +126,7 @@ PLACE_STATE = Defence(
 EXPOSE = Defence(
     who="verifier",
     deed="open its forcing secret, if somebody has bet against its witness",
-    blocks=lambda network: network.disputes.clock_blocks,
+    blocks=week_blocks,
     besides="",
     stake="its stake",
 )
@@ -125,32 +134,40 @@ OPEN_BET = Defence(
     who="whistleblower",
     deed="open its bet on a witness, after the verifier opens its forcing secret",
     blocks=lambda network: network.market.reveal_blocks,
-    besides="",
+    besides="the verifier's delay",
     stake="an amount equal to the audit's fee",
 )
+CONTEST = Defence(
+    who="solver",
+    deed="dispute a report that accuses it",
+    blocks=lambda network: _at_least_a_week(network, network.market.accusation_blocks),
+    besides="the replays and a challenge window",
+    stake="its stake",
+)
 DEFENCES = (
-    Defence(
-        who="solver",
-        deed="dispute a report that accuses it",
-        blocks=lambda network: network.market.accusation_blocks,
-        besides="the replays and a challenge window",
-        stake="its stake",
-    ),
+    CONTEST,
     PLACE_STATE,
     EXPOSE,
     Defence(
         who="solver, verifier",
         deed="move in a dispute about its word",
-        blocks=lambda network: network.disputes.clock_blocks,
+        blocks=week_blocks,
         besides="the replays",
         stake="its stake",
     ),
     Defence(
-        who="challenger",
+        who="solver, verifier",
         deed="move in a dispute that it began",
-        blocks=lambda network: network.disputes.clock_blocks,
+        blocks=week_blocks,
         besides="the replays",
         stake="its dispute bond, and also its stake if it is the verifier that failed the segment",
+    ),
+    Defence(
+        who="whistleblower, submitter",
+        deed="move in a dispute that it began",
+        blocks=hour_blocks,
+        besides="the replays and its opponent's moves",
+        stake="its dispute bond",
     ),
     Defence(
         who="challenger",
