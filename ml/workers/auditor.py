@@ -7,7 +7,7 @@ from functools import partial
 
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
-from solvent.ml.workers.admission.dispute_limits import require_playable
+from solvent.ml.workers.admission.resuming import reserve_disputes
 from solvent.ml.workers.audit.commit_reveal import Misstated, contest_passes, list_challenged_segments
 from solvent.ml.workers.audit.dispute_loop import play_disputes
 from solvent.ml.workers.audit.players import Players
@@ -31,7 +31,7 @@ from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import Job
 
 TOO_SLOW = "too-slow"
-"""The note that a task is skipped, because its disputes could outlast their clocks."""
+"""The note that a task is skipped, because its recomputation is slower than the chain assumes."""
 
 
 class Auditor(Replayer):
@@ -46,13 +46,13 @@ class Auditor(Replayer):
         self.players = Players(session)
 
     def can_challenge(self, task_id: bytes, spec: TaskSpec) -> bool:
-        """Return whether a task's disputes would fit their clocks, and log once if not. Raises `NoRoom`."""
-        options = read_options(self.session, task_id)  # they set the clocks, and the task's id does not cover them
-        note = f"{TOO_SLOW}-{options.minimum_speed}-{options.recompute:d}"
+        """Reserve memory for a task's disputes. Return False, and log once, if it is `TooSlow`. Raises `NoRoom`."""
+        options = read_options(self.session, task_id)  # the task's id does not cover them
+        note = f"{TOO_SLOW}-{options.recompute:d}"
         if self.result_cache.read(task_id, note) is not None:
             return False
         try:
-            require_playable(self.session, self.inputs_of(task_id, spec))
+            reserve_disputes(self.session, self.inputs_of(task_id, spec))
         except TooSlow as error:
             self.session.log.warn("task_skipped", task=task_id.hex(), reason=str(error))
             self.result_cache.write(task_id, note, b"")

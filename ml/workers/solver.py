@@ -30,8 +30,7 @@ from solvent.ml.training.checkpoints.store import Manifest, encode_manifest
 from solvent.ml.training.proof import Blobs, checkpoint_steps, upload_manifest, upload_proof
 from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.workers.admission.declining import prepare_or_decline
-from solvent.ml.workers.admission.dispute_limits import require_playable
-from solvent.ml.workers.admission.resuming import readmit
+from solvent.ml.workers.admission.resuming import readmit, reserve_disputes
 from solvent.ml.workers.admission.upload_room import require_upload_room
 from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
 from solvent.ml.workers.audit.lost_states import ProofStore
@@ -250,7 +249,7 @@ class Solver(HasStrategy):
     def _accept(self, task_id: bytes, task: Task) -> bool:
         def prepare() -> None:
             task_inputs = self.inputs_of(task_id, task)
-            require_playable(self.session, task_inputs)
+            reserve_disputes(self.session, task_inputs)
             require_upload_room(self.session, task_inputs, list(self._task_inputs.values()), self._keeps_states)
             task_inputs.reserve()
 

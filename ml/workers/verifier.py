@@ -14,7 +14,7 @@ from functools import partial
 
 from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.admission.demand_costs import are_demands_too_expensive
-from solvent.ml.workers.admission.dispute_limits import require_playable
+from solvent.ml.workers.admission.resuming import reserve_disputes
 from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing, ask_for_all
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret, secret_of
 from solvent.ml.workers.auditor import Auditor
@@ -53,7 +53,12 @@ from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT
 ROLE = workers.VERIFIER
 OWED = (ACCEPTED, OPENED, SEALED, CALLED, PASSED, FAILED, DISPUTING, ACCUSING)
 """Statuses of an audit that its verifier has accepted, and may still have to compute for."""
-FINED_FOR = {DRAWN: "accept the audit of", OPENED: "give a verdict on", CALLED: "open the witness for"}
+FINED_FOR = {
+    DRAWN: "accept the audit of",
+    OPENED: "give a verdict on",
+    CALLED: "open the witness for",
+    FAILED: "open its dispute about",
+}
 """Status of an audit -> what a verifier is fined for missing, for the log."""
 
 
@@ -229,7 +234,7 @@ class Verifier(HasStrategy):
 
     def _prepare(self, task_id: bytes, task: Task) -> None:
         task_inputs = self.auditor.inputs_of(task_id, task.spec)
-        require_playable(self.session, task_inputs)
+        reserve_disputes(self.session, task_inputs)
         self.auditor.reserve_states(task_id, task.spec)
         task_inputs.reserve()
 

@@ -199,7 +199,8 @@ class SegmentJson(TypedDict):
 
     - ``largest``: it has one of the largest updates.
     - ``standstill``: it precedes a segment whose update is zero.
-    - ``refuted``: a verifier reported on it or called it correct, and that claim was refuted.
+    - ``failed``: a verifier called it false, and was replaced.
+    - ``refuted``: a verifier reported on it or called it correct, and lost a dispute about that.
     """
 
     segment: int

@@ -282,6 +282,7 @@ def _audit(audit: proofs.Audit) -> AuditJson:
 def _segments(task: Task, proof: Proof, board: Board, largest: int) -> list[SegmentJson]:
     refuted = {segment for audit in board.audits for segment in audit.segments}  # the rest were drawn for nobody
     reasons = dict.fromkeys(refuted, "refuted")
+    reasons |= dict.fromkeys((segment for audit in board.audits for segment in audit.failed), "failed")
     reasons[find_standstill(proof.checkpoints)] = "standstill"
     reasons |= dict.fromkeys(find_largest(proof.magnitudes, largest), "largest")
     return [

@@ -22,7 +22,7 @@ from solvent.bench.market.economics.incentives import (
 )
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets.proofs.draw import draw_segments
-from solvent.runtime.pallets.proofs.rewards import compute_winner_share, jackpot_share, offered_jackpot
+from solvent.runtime.pallets.proofs.rewards import jackpot_share, offered_jackpot
 from solvent.runtime.pallets.proofs.witness import is_forced
 from solvent.runtime.pallets.workers.draws import Ask, choose_solver, choose_verifiers
 from solvent.runtime.trees import hash_tagged
@@ -123,7 +123,7 @@ class Market:
             self._settle_audit(verifier, active, jackpot, is_forced(account, beacon, market.forced_rarity))
 
         if caught:
-            solver.income -= job.stake - compute_winner_share(job.stake, 2)
+            solver.income -= job.stake_lost
         else:
             paid = job.fee * choice.price // PRICE
             saved = job.fee * solver.cost * len(false_segments) / job.segments

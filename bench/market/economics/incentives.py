@@ -31,6 +31,8 @@ class TaskKind:
     """Audited segments per verifier. 0 means three, or as many as the default stake requires."""
     tolerant: bool = False
     """Whether verifiers report distances instead of comparing bits (docs/design/tolerance.md)."""
+    silent: bool = False
+    """Whether caught workers fall silent. Their stakes then reward nobody, not even an accomplice."""
 
     @cached_property
     def audits(self) -> int:
@@ -61,7 +63,12 @@ class TaskKind:
 
     def refuting_reward(self, count: int) -> int:
         """Return the reward of each of ``count`` whistleblowers that refute an audit passed without a replay."""
-        return compute_winner_share(self.verifier_stake, count)
+        return 0 if self.silent else compute_winner_share(self.verifier_stake, count)
+
+    @property
+    def stake_lost(self) -> int:
+        """What a caught solver and its accomplice lose of the stake."""
+        return self.stake if self.silent else self.stake - compute_winner_share(self.stake, 2)
 
 
 @dataclass(frozen=True)
@@ -102,7 +109,7 @@ def cheating_gain(job: TaskKind, bad: int, beliefs: Beliefs, gain: float = 0.0, 
     solver.
     """
     caught = detection_chance(job, bad, beliefs, colluding)
-    lost = job.fee + job.stake - compute_winner_share(job.stake, 2)
+    lost = job.fee + job.stake_lost
     return job.fee * bad / job.segments + gain - caught * lost
 
 

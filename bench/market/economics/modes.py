@@ -9,7 +9,7 @@ from solvent.bench.market.economics.incentives import TaskKind
 from solvent.bench.report import Table
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import parts_of
-from solvent.runtime.pallets.proofs.rewards import compute_winner_share, jackpot_share
+from solvent.runtime.pallets.proofs.rewards import jackpot_share
 
 if TYPE_CHECKING:
     from solvent.bench.market.economics.best_response import MarketAverages
@@ -21,7 +21,6 @@ LABELS = {
     "checkers": "whistleblowers that replay an audit",
     "income_to_cost": "whistleblowers' income / cost",
     "refuting": "reward for refuting an unreplayed audit / audit fee",
-    "accusing": "share of unresponsive solvers from which false accusations pay",
     "copying": "chance of a replay from which copying another's noise loses",
 }
 SHARES = (1_900_000_000, 2_500_000_000)
@@ -39,17 +38,8 @@ def compare(outcome: MarketAverages) -> dict[str, float]:
         "checkers": outcome.checkers,
         "income_to_cost": outcome.income_to_cost,
         "refuting": job.refuting_reward(1) / job.audit_fee,
-        "accusing": silence_needed(job),
         "copying": checks_needed(job),
     }
-
-
-def silence_needed(job: TaskKind) -> float:
-    """Return the share of honest solvers that must fail to answer before false accusations pay.
-
-    A verifier gets half of the solver's stake if its accusation stands, and loses its own if it is refuted.
-    """
-    return job.verifier_stake / (job.verifier_stake + compute_winner_share(job.stake, 1))
 
 
 def checks_needed(job: TaskKind) -> float:

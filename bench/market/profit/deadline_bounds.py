@@ -1,9 +1,9 @@
 """The stated bounds on the deadlines of disputes and demands, computed without the runtime's queues.
 
-For the party whose turn it is in a dispute, ``deadline <= clock + clock_blocks + 7 * D * J * R``:
+For the party whose turn it is in a dispute, ``deadline <= clock + B + 7 * D * R``:
 
+- B: a week for a worker; for a third party, an hour plus the time for which the dispute has been open;
 - D: the disputes about this task that the party has been in, and the reports that have accused it;
-- J: the most jobs that it has held since the first of them, or 1 without a job in this task;
 - R: the blocks of the longest single replay of any of these disputes.
 
 A demand waits for at most one largest placement of other tasks, and J times the open deliveries of its own task,
@@ -47,17 +47,13 @@ class Involvement:
     """A party's part in the disputes about one task. Mutable."""
 
     disputes: int = 0
-    most_jobs: int = 1
     longest_replay: int = 0
     """The duration of the longest replay, in blocks."""
-    has_job: bool = False
-    """Whether it has had a job in this task since its first dispute."""
 
     @property
     def allowance(self) -> int:
         """The most blocks that it may get for replays."""
-        jobs = self.most_jobs if self.has_job else 1
-        return REPLAYS_PER_DISPUTE * self.disputes * jobs * self.longest_replay
+        return REPLAYS_PER_DISPUTE * self.disputes * self.longest_replay
 
 
 class DeadlineBounds:
@@ -67,6 +63,8 @@ class DeadlineBounds:
         self.market = market
         self._parties: dict[tuple[bytes, bytes], Involvement] = {}
         """By task and account."""
+        self._third_parties: dict[int, int] = {}
+        """Dispute -> the clock height at which a challenger without a job opened it."""
         self._open_demands = Counter[bytes]()
         """By task."""
 
@@ -86,14 +84,14 @@ class DeadlineBounds:
                 faults += self._judge_demand(state, event, ended_jobs)
             elif kind in ("StateDelivered", "StateWithheld"):
                 self._open_demands[event.task] -= 1
-        for (task, who), party in self._parties.items():
-            party.has_job |= (task, who) in ended_jobs or workers.LOCKS.contains(state, (who, task))
-            party.most_jobs = max(party.most_jobs, _count_jobs(state, who, ended_jobs))
         return [*faults, *self._judge_disputes(state)]
 
     def _note_dispute(self, state: State, event: Any) -> None:
         game = disputes.GAMES.get(state, event.dispute)
         replay = compute_longest_replay(state, event.task, game) if game else 0
+        has_job = workers.LOCKS.contains(state, (event.challenger, event.task))
+        if not has_job and event.challenger != self.market.task(event.task).solver:
+            self._third_parties[event.dispute] = self.market.clock
         for who in (event.challenger, event.defender):
             party = self._parties.setdefault((event.task, who), Involvement())
             party.disputes += 1
@@ -117,7 +115,11 @@ class DeadlineBounds:
         for number in disputes.GAMES.keys(state):
             dispute = self.market.dispute(number)
             who = dispute.defender if dispute.waits_for == Party.DEFENDER else dispute.challenger
-            allowed = disputes.parameters(state).clock_blocks + self._parties[dispute.task, who].allowance
+            limits = disputes.parameters(state)
+            budget = limits.clock_blocks
+            if who == dispute.challenger and number in self._third_parties:
+                budget = min(limits.reveal_blocks, budget) + self.market.clock - self._third_parties[number]
+            allowed = budget + self._parties[dispute.task, who].allowance
             left = dispute.deadline - self.market.clock
             if left > allowed:
                 yield Fault(LATE, dispute.waits_for, detail=f"{left:,} blocks for a move; at most {allowed:,}")

@@ -16,6 +16,7 @@ from solvent.formats.evaluation_format import is_evaluation
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.matching.missing_workers import describe_shortage, do_all_workers_support, find_shortage
 from solvent.ml.submitter.retry import Waiting, log, repeat
+from solvent.ml.submitter.tasks.accusations import advise_on_accusation, find_accusation
 from solvent.ml.submitter.tasks.declines import Declines, count_other_solvers, read_declines
 from solvent.ml.submitter.tasks.dev_failures import WorkerWatch
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch
@@ -382,6 +383,8 @@ class Watcher:
         """By runtime version: the block at which the workers were read, and whether all supported it."""
         self._advised: set[tuple[bytes, bool]] = set()
         """The tasks whose declines were explained, and whether no solver was left then."""
+        self._accused: set[tuple[bytes, int]] = set()
+        """The tasks and attempts whose contested proofs have had their notices."""
         self._silence_reports: dict[bytes, _SilenceReport] = {}
         self._announced: dict[bytes, tuple[Silence, ...]] = {}
         """By task: the current silences, which have had their notices."""
@@ -435,9 +438,20 @@ class Watcher:
         return replace(snapshot, shortage=diagnosis.shortage, declines=diagnosis.declines)
 
     def advise(self, task_id: bytes, snapshot: Snapshot) -> Iterator[Waiting]:
-        """Yield the new notices on a task's silent workers and declines."""
+        """Yield the new notices on a task's silent workers, declines and contested proof."""
         yield from self._announce_silences(task_id, snapshot)
         yield from self._advise_on_declines(task_id, snapshot)
+        yield from self._announce_accusation(task_id, snapshot)
+
+    def _announce_accusation(self, task_id: bytes, snapshot: Snapshot) -> Iterator[Waiting]:
+        """Yield one notice for a contested proof, except on a development chain, where the wait is short."""
+        accusation = find_accusation(snapshot.board)
+        attempt = (task_id, snapshot.task.attempt)
+        if accusation and attempt not in self._accused:
+            self._accused.add(attempt)
+            network = self._reader.read(system.PARAMETERS)
+            if not network.block.instant_finality:
+                yield Waiting(advise_on_accusation(task_id, accusation, network))
 
     def _announce_silences(self, task_id: bytes, snapshot: Snapshot) -> Iterator[Waiting]:
         """Yield a notice when a silence begins, changes its outlook, or costs the job.

@@ -3,7 +3,7 @@
 Data may be unreachable for a moment, and disk space may be freed, so a worker retries for half of its time to accept.
 Then it declines, which costs nothing, and another worker is drawn. It declines at once a job beyond its limits or
 terms. It is drawn for such a job only if it has changed them since, or the chain does not know them. It also
-declines at once what it could not defend (`dispute_limits`) or ever upload (`upload_room`).
+declines at once what it could never upload (`upload_room`).
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from contextlib import AbstractContextManager
 from solvent.amounts import format_amount
 from solvent.client import NodeUnreachable
 from solvent.connection.blobs import limit_downloads
-from solvent.ml.workers.admission.dispute_limits import require_no_backlog
 from solvent.ml.workers.admission.upload_room import CannotUpload
 from solvent.ml.workers.inputs.private_tasks import require_readable
 from solvent.ml.workers.resources.compute import NoGpuMemory
@@ -70,7 +69,6 @@ def prepare_or_decline(
         _require_terms(session, decline.task)
         # Retried, since the submitter may still tag its keys, and a worker that declines is not drawn again.
         require_readable(session, decline.task)
-        require_no_backlog(session)
         with downloading_before(session, deadline):
             prepare()
     except NodeUnreachable:

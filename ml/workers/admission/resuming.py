@@ -1,4 +1,4 @@
-"""Reserving room again for a job that an earlier process accepted."""
+"""Reserving room for a job's disputes, and again for a job that an earlier process accepted."""
 
 from __future__ import annotations
 
@@ -9,6 +9,11 @@ from solvent.ml.workers.inputs.task_inputs import TaskInputs, admit_task
 from solvent.ml.workers.resources.compute import NoGpuMemory
 from solvent.ml.workers.service.session import Session
 from solvent.runtime.pallets.tasks import TaskSpec
+
+
+def reserve_disputes(session: Session, task_inputs: TaskInputs) -> None:
+    """Reserve the memory that a task's disputes may take. Raises `NoRoom`."""
+    session.reservations.reserve_overhead(task_inputs.task, compute_overhead(task_inputs.workloads))
 
 
 def readmit(session: Session, task_id: bytes, spec: TaskSpec, trains: bool) -> TaskInputs:

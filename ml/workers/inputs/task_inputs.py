@@ -269,8 +269,7 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
         )
 
     need = compute_need(spec, [checked for checked, _ in claims], trains, start_items, options.recompute)
-    table_bytes = scalar_bytes(spec)
-    workloads = [Workload(checked, steps, spec.data, table_bytes, options.recompute) for checked, steps in claims]
+    workloads = [Workload(checked, steps, spec.data, options.recompute) for checked, steps in claims]
     schedule = None
     if options.recompute and session.compute.device == CPU:
         schedule, need = choose_schedule(program, need, session.reservations.limits.memory)

@@ -11,7 +11,7 @@ from solvent.client import Client, RpcFailed
 from solvent.following import timeline
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Reason
-from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, DUTIES
+from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, DUTIES, MISSED_MOVE
 from solvent.runtime.pallets.workers.presence import FELL_SILENT
 
 PAGE = 50
@@ -23,7 +23,7 @@ REASONS = {
     "witness_forfeited": "lost a bet on a witness",
 }
 """An entry of a task's timeline -> why somebody lost money in its block."""
-MISSED = [FELL_SILENT, *(duty.missed for duty in DUTIES)]
+MISSED = [FELL_SILENT, MISSED_MOVE, *(duty.missed for duty in DUTIES)]
 
 
 @dataclass(frozen=True)
@@ -94,6 +94,8 @@ def _find_reason(events: Sequence[dict[str, Any]], block: str, address: str) -> 
     in_block.sort(key=lambda event: address not in event["fields"].values())
     for event in in_block:
         reason = str(event["fields"].get("reason", ""))
+        if event["kind"] == "dispute_decided" and reason == Reason.SILENCE:
+            return MISSED_MOVE
         if event["kind"] in REASONS:
             return REASONS[event["kind"]]
         if reason:

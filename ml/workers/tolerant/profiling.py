@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 
 from solvent.ml.workers.admission.declining import prepare_or_decline
-from solvent.ml.workers.admission.dispute_limits import require_playable
+from solvent.ml.workers.admission.resuming import reserve_disputes
 from solvent.ml.workers.audit.commit_reveal import commit_profile_challenge, reveal_profile_challenge
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.inputs.private_tasks import can_read
@@ -32,7 +32,7 @@ def continue_profile(auditor: Auditor, task_id: bytes, stage: str) -> bool:
 
         def fetch() -> None:
             task_inputs = auditor.inputs_of(task_id, task.spec)
-            require_playable(session, task_inputs)
+            reserve_disputes(session, task_inputs)
             task_inputs.reserve()
             task_inputs.start()  # do not accept a task whose start state is unavailable
 

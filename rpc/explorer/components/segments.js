@@ -128,6 +128,7 @@ const columns = [
 const MANDATORY_AUDIT_REASONS = {
   largest: "largest update",
   standstill: "precedes a zero update",
+  failed: "an earlier verifier failed it",
   refuted: "a report was refuted",
 };
 

@@ -2,7 +2,8 @@
 
 A *challenger* posts a *bond* and disputes a claim. The claim's author, a solver or a verifier, is the *defender*. They
 move in turn, until the chain can compute who is wrong. Each has a *clock*: a budget of blocks for all its moves, which
-is paused until it has had time for its replays. A party whose clock runs out loses, *by silence*.
+is paused until it has had time for its replays. A party whose clock runs out loses, *by silence*. A worker has
+a week, and nobody earns from its silence (`clocks`).
 
 This pallet also handles *demands*, which make a solver publish a state that it withholds, or go unpaid. In a
 private task, only its readers can challenge or demand.
@@ -55,7 +56,7 @@ open   defender_won    a move ends the game without refuting it, or the challeng
 
 The challenger pays the fees of both sides' moves, normally from its bond. If it wins, it gets the rest back. If it
 loses, the rest goes to the defender and the treasury, and others can still dispute the claim. A verifier that loses
-over a segment that it failed also loses its stake.
+over a segment that it failed also loses its stake. If a worker loses its bond by silence, the treasury gets all of it.
 
 This pallet slashes no stake itself. `outcome.resolve` hands the verdict to the pallet that owns the claim. That slashes
 a losing defender once the other disputes have ended, so that all winners share. The docstring of the proofs pallet has

@@ -81,8 +81,9 @@ def put_open_dispute(state: State, number: int, dispute: Dispute, game: Game) ->
 
 
 def has_stake(state: State, task_id: bytes, who: bytes) -> bool:
-    """Return whether an account is a worker of a task, and not a third party."""
-    return workers.LOCKS.contains(state, (who, task_id))
+    """Return whether an account is a worker of a task, and not a third party. A solver's fee is at stake too."""
+    task = tasks.TASKS.get(state, task_id)
+    return workers.LOCKS.contains(state, (who, task_id)) or (task is not None and task.solver == who)
 
 
 def first_budget(state: State, task_id: bytes, who: bytes) -> int:

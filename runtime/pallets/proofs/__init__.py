@@ -110,7 +110,8 @@ A verifier that was drawn with less than the full stake, and never accepted, is 
 - in a private task that the verifier has not accepted, or whose keys were changed (`tasks.accounting._fee_at_risk`).
 
 A verifier loses its whole *stake* instead if it times out as a defender, or in the dispute about a segment that it
-failed, or if it does not answer a bet on its witness (`jackpot.calls.expose`).
+failed, or if it does not answer a bet on its witness (`jackpot.calls.expose`). It has a week for these, and in the
+statuses ``called`` and ``failed``. What it has failed, its successors must audit (`board.require_segments`).
 
 The deadlines of a task's *profile* come before any proof, and `profiles.lifecycle.process_profiles` handles them. A
 verifier that does not accept or report in time is replaced, and fined ``silence_penalty`` of `Estimate.profile_fee`.
@@ -125,7 +126,8 @@ When a solver loses a dispute as defender
 3. `verdicts.conclude` slashes the solver's whole stake S for this task, and the solver is not paid. Each of k winners
    gets S / 2^k, and only the first eight count. The rest pays, in order: the verifiers that gave a verdict or an
    accusation and were not replaced, the jackpot pool, the submitter's profile and stated value, and the treasury. The
-   submitter's part never touches the last tenth of S (`tasks.accounting.slash_worker`).
+   submitter's part never touches the last tenth of S (`tasks.accounting.slash_worker`). If the solver has only been
+   silent, neither winners nor submitter get anything.
 4. The board becomes void. A verifier that passed the false segment keeps its stake, unless it has lost a dispute of its
    own (`jackpot.passes.contest_pass`).
 5. The task keeps its escrow and waits for another solver. After ``maximum_attempts`` attempts, it fails and the rest of

@@ -62,7 +62,7 @@ class Shape:
 
     def describe(self, root: bytes = TASK) -> Workload:
         data = DataSource(root, self.samples, (Field("x", "u8", ()),), bytes(32), self.batch)
-        return Workload(self.check(), self.steps, data, 4 * self.steps, self.recompute)
+        return Workload(self.check(), self.steps, data, self.recompute)
 
 
 def dot(terms: int, matrices: int = 1) -> Node:

@@ -16,7 +16,7 @@ import pytest
 
 from solvent.bench.market.harness.tasks import TaskTerms, build_task
 from solvent.ml.dispute import Challenger, Defender, fast_tracer, scratch, stored_trees, tracer
-from solvent.ml.dispute.costs import DISPUTES, compute_overhead, compute_overrun, count_longest_recipe
+from solvent.ml.dispute.costs import DISPUTES, compute_overhead, count_longest_recipe
 from solvent.ml.dispute.reference import Inputs, ReferenceTracer
 from solvent.ml.exact.kernels import CpuMachine
 from solvent.ml.training.replay import StepRunner
@@ -25,15 +25,12 @@ from solvent.runtime.codec import replace
 from solvent.runtime.dispute.game import turn
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.pallets.disputes import Dispute
-from solvent.runtime.pallets.disputes.clocks import OVERHEAD_MARGIN
 from solvent.runtime.pallets.tasks import compute_footprint
 from solvent.runtime.vm.program import Node
 from solvent.runtime.vm.recipes import element_recipe
 from tests.ml.dispute.odd_programs import BATCH, NEXT_STATE, RATE, STATE, OddTask, Shape, Target, dot, long_sums
 
 NEGATION = Node("neg", (), (STATE,))
-LIVE_SPEED = 5e8
-LIVE_SECONDS = 2700
 
 
 def find_longest(task: OddTask) -> int:
@@ -198,36 +195,3 @@ def test_disputes_stay_within_the_memory_that_a_worker_reserves(name: str, tmp_p
 @pytest.mark.parametrize("operator", long_sums(1))
 def test_a_long_sum_counts_in_every_operator(operator: str) -> None:
     assert count_longest_recipe(long_sums(1 << 20)[operator].check()) >= 1 << 20
-
-
-@pytest.mark.parametrize(
-    ("shape", "speed", "cause"),
-    [
-        (Shape((dot(1 << 32),)), LIVE_SPEED, "split that sum"),
-        (Shape((dot(1 << 24),)), 16e9, "split that sum"),
-        (Shape(steps=10**7), LIVE_SPEED, "more checkpoints"),
-        (Shape(steps=1000, samples=1, batch=1000), LIVE_SPEED, "more checkpoints"),
-        (Shape((dot(1, 1 << 24),), steps=1000), LIVE_SPEED, "more checkpoints"),
-    ],
-    ids=["longest sum", "sum at a high speed", "tiny steps", "tiny epochs", "tiny matrices"],
-)
-def test_work_that_the_chain_does_not_count_exceeds_the_clock(shape: Shape, speed: float, cause: str) -> None:
-    overrun = compute_overrun(shape.describe(), speed, LIVE_SPEED / OVERHEAD_MARGIN)
-    assert overrun.seconds > LIVE_SECONDS
-    assert cause in overrun.cause
-
-
-@pytest.mark.parametrize("speed", [LIVE_SPEED, 16e9, 1e12])
-@pytest.mark.parametrize(
-    "shape",
-    [
-        Shape(steps=100_000, samples=60_000, batch=64),
-        Shape(steps=10_000, samples=50_000_000, batch=1024),
-        Shape((Node("log_softmax", (), (STATE,)),), width=262_144, steps=1000, samples=1000),
-        Shape((dot(128 * 224 * 224),)),
-        Shape((NEGATION,) * 4000, width=1 << 23, steps=100, samples=1000, recompute=True),
-    ],
-    ids=["many steps", "many samples", "vocabulary", "gradient of a convolution", "125 GiB of values"],
-)
-def test_ordinary_sizes_fit_the_clock(shape: Shape, speed: float) -> None:
-    assert compute_overrun(shape.describe(), speed, LIVE_SPEED / OVERHEAD_MARGIN).seconds < LIVE_SECONDS

@@ -85,15 +85,16 @@ def test_a_party_that_stops_after_any_move_loses_by_timeout(moves: int) -> None:
     assert market.dispute().status == f"{verdict.winner}_won"
 
 
-def test_a_party_uses_up_only_its_own_clock() -> None:
+def test_a_move_gives_a_worker_a_day_and_a_third_party_the_time_that_it_has_waited() -> None:
     market = DisputeMarket()
     market.open()
     before = market.dispute()
-    market.skip(5)
+    market.skip(20)
     market.play(moves=1)
     after = market.dispute()
-    assert before.defender_blocks - after.defender_blocks in (5, 6)
-    assert after.challenger_blocks == before.challenger_blocks
+    day = before.defender_blocks // 7
+    assert before.defender_blocks + day - after.defender_blocks in (20, 21)
+    assert after.challenger_blocks - before.challenger_blocks in (20, 21)
 
 
 @pytest.mark.extended

@@ -9,7 +9,7 @@ import pytest
 import solvent.bench.market.economics.safety_margins
 from solvent.bench.market.economics.best_response import drawn_share
 from solvent.bench.market.economics.incentives import Beliefs, TaskKind, cheating_gain, count_chances, sampling_chance
-from solvent.bench.market.economics.modes import silence_needed, sustainable_jackpots
+from solvent.bench.market.economics.modes import sustainable_jackpots
 from solvent.bench.market.economics.safety_margins import judge, settle
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import LIVE_MARKET, PARTS
@@ -42,8 +42,12 @@ def test_no_fraction_of_cheating_pays_in_a_tolerant_task_either() -> None:
         assert all(cheating_gain(job, bad, ALONE, 0.03 * job.fee) < 0 for bad in range(1, segments + 1))
 
 
-def test_a_false_accusation_pays_only_where_half_of_all_solvers_are_silent() -> None:
-    assert 0.5 < silence_needed(TaskKind(LIVE_MARKET, tolerant=True)) < 1
+@pytest.mark.parametrize("max_audits", [0, 10], ids=["sampled", "full"])
+def test_a_caught_cheat_loses_more_by_falling_silent(max_audits: int) -> None:
+    playing, silent = (TaskKind(LIVE_MARKET, 10, max_audits=max_audits, silent=silent) for silent in (False, True))
+    for bad in range(1, 11):
+        gain = 0.03 * playing.fee
+        assert cheating_gain(silent, bad, ALONE, gain) < cheating_gain(playing, bad, ALONE, gain) < 0
 
 
 def test_a_smaller_share_for_the_pot_would_not_cover_a_replay_with_two_whistleblowers() -> None:

@@ -100,7 +100,7 @@ def test_a_failed_worker_stops_the_script_unless_another_replaces_it(market: Mar
 def test_a_task_that_the_solver_declines_is_cancelled_with_its_reason(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(declining, "require_no_backlog", refuse_jobs)
+    monkeypatch.setattr(declining, "require_readable", refuse_jobs)
     task_id = market.submit(tiny_task())
     market.run(lambda: SOLVER.account in market.task(task_id).excluded)
     solver = SOLVER._replace(failed_tasks={task_id: "not today"})
@@ -114,7 +114,7 @@ def test_a_task_that_the_solver_declines_is_cancelled_with_its_reason(
 def test_a_proof_that_the_verifier_declines_is_not_waited_for(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
     task_id = market.submit(tiny_task())
     market.run_until(task_id, "training")
-    monkeypatch.setattr(declining, "require_no_backlog", refuse_jobs)
+    monkeypatch.setattr(declining, "require_readable", refuse_jobs)
     market.run(lambda: "declined" in market.workers["//Verifier1"].session.log.names())
     with pytest.raises(DevChainFailed, match=r"verifier has given up .* `solvent worker verifier"):
         check(market, task_id, VERIFIER)

@@ -1,0 +1,276 @@
+"""Workers that are switched off for almost a week lose no stake, and nobody earns if they stay away."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.pallets import PalletMarket
+from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.harness.tasks import TaskTerms
+from solvent.ml.submitter.tasks.accusations import advise_on_accusation, find_accusation
+from solvent.runtime.pallets import disputes, proofs, system
+from solvent.runtime.pallets.tasks.duties import MISSED_MOVE
+from solvent.runtime.parameters import TOKEN
+
+HOUR = 1_800
+DAY = 24 * HOUR
+WEEK = 7 * DAY
+FUNDS = 2_000_000 * TOKEN
+BOND = 100_000 * TOKEN
+FEES = 5 * TOKEN
+"""More than the transaction fees of a worker in one of these tests."""
+SUBMITTER, SOLVER, VERIFIER, SECOND, STRANGER = "//Submitter", "//Solver", "//Verifier", "//Second", "//Stranger"
+SMALL = TaskTerms(segments=2, interval=2, audits=2)
+TOLERANT = TaskTerms(mode="tolerant", segments=2, interval=2, audits=2)
+
+
+class Homes(PalletMarket):
+    """One solver and one verifier on `mainnet`, with the real week."""
+
+    def __init__(self, version: int = system.RULES_VERSION, **market: int) -> None:
+        people = dict.fromkeys((SUBMITTER, SOLVER, VERIFIER, SECOND, STRANGER), FUNDS)
+        market = {"forced_rarity": 2**31, **market}
+        parameters = {"blobs": {"receipts": 0}, "consensus": {"epoch_slots": 10**6}, "market": market}
+        super().__init__(Rules.of(version), "mainnet", people, parameters=parameters)
+        self.solver(SOLVER, bond=BOND)
+        self.verifier(VERIFIER, bond=BOND)
+        self.wait(5)
+
+    def wait(self, blocks: int) -> None:
+        self.play(lambda: False, blocks)
+
+    def board(self, task: bytes) -> Any:
+        return self.rules.proofs.AUDITS.get(self.state, task)
+
+    def until_audit(self, task: bytes, *statuses: str) -> None:
+        self.run(lambda: self.board(task) and any(audit.status in statuses for audit in self.board(task).audits))
+
+    def switch_off(self, blocks: int, *names: str) -> None:
+        """Let time pass without these workers, and without the others, whose renewals would take most of it."""
+        others = [name for name in (SOLVER, VERIFIER, SECOND, STRANGER) if name in self.players and name not in names]
+        self.set_all(names, offline=True)
+        self.wait(50)
+        self.set_all(others, offline=True)
+        self.wait(blocks - 50)
+        self.set_all(others, offline=False)
+
+    def set_all(self, names: Any, offline: bool) -> None:
+        for name in names:
+            self.set_conduct(name, offline=offline)
+
+    def come_back(self, name: str) -> None:
+        """Start a worker in a new process, with only its files."""
+        self.set_conduct(name, offline=False)
+        self.restart(name)
+
+    def gain(self, name: str) -> int:
+        return self.wealth(name) - FUNDS
+
+    def slashed(self, task: bytes) -> set[str]:
+        return {self.names[slash.account] for slash in self.task(task).slashes}
+
+    def paid_as(self, task: bytes) -> set[str]:
+        return {payment.role for payment in self.task(task).payments}
+
+
+@pytest.fixture
+def homes() -> Iterator[Homes]:
+    with Homes() as market:
+        yield market
+        market.check()
+
+
+def catch_cheat(homes: Homes, status: str = "disputing", terms: TaskTerms = SMALL) -> bytes:
+    homes.set_conduct(SOLVER, false_segments=(2,))
+    task = homes.submit(SUBMITTER, terms)
+    homes.until_audit(task, status)
+    return task
+
+
+def bet_blindly(homes: Homes) -> bytes:
+    """Return a task whose verifier must answer a bet that was made without a replay."""
+    task = homes.submit(SUBMITTER, SMALL)
+    homes.run(lambda: homes.board(task) and homes.board(task).phase == "window")
+    homes.set_conduct(VERIFIER, offline=True)
+    homes.step(first=[(STRANGER, homes.rules.jackpot.Commit(task, account(VERIFIER), bytes(32)))])
+    homes.run(lambda: homes.board(task).phase == "revealing")
+    return task
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("status", ["failed", "disputing"])
+def test_an_accuser_that_returns_within_the_week_wins(homes: Homes, status: str) -> None:
+    task = catch_cheat(homes, status)
+    homes.switch_off(WEEK - HOUR, VERIFIER)
+    homes.come_back(VERIFIER)
+    homes.run_to_status(task, "pooled")
+    assert homes.slashed(task) == {SOLVER}
+    assert homes.gain(VERIFIER) > homes.task(task).estimate.solver_lock // 2
+
+
+@pytest.mark.extended
+def test_a_verifier_opens_its_witness_after_almost_a_week(homes: Homes) -> None:
+    task = homes.submit(SUBMITTER, SMALL)
+    homes.until_audit(task, "sealed")
+    homes.switch_off(WEEK - HOUR, VERIFIER)
+    homes.come_back(VERIFIER)
+    assert not homes.run_to_status(task, "settled").slashes
+    assert homes.gain(VERIFIER) > 0
+
+
+@pytest.mark.extended
+def test_a_solver_refutes_a_false_verdict_after_almost_a_week(homes: Homes) -> None:
+    homes.leave(VERIFIER)
+    homes.join(SECOND, "verifier", "accuse")
+    task = homes.submit(SUBMITTER, SMALL)
+    homes.until_audit(task, "failed")
+    homes.switch_off(WEEK - HOUR, SOLVER)
+    homes.come_back(SOLVER)
+    homes.run(lambda: homes.task(task).slashes)
+    assert homes.slashed(task) == {SECOND}
+
+
+@pytest.mark.extended
+def test_a_cheat_that_falls_silent_repays_the_audit_and_rewards_nobody(homes: Homes) -> None:
+    task = catch_cheat(homes, "failed")
+    homes.switch_off(WEEK - HOUR, SOLVER)
+    notice = advise_on_accusation(task, find_accusation(homes.board(task)), system.parameters(homes.state))
+    assert "segment 2 of the solver's proof is false" in notice
+    assert "for 7 days or more" in notice
+    record = homes.run_to_status(task, "pooled")
+    assert [slash.amount for slash in record.slashes] == [record.estimate.solver_lock]
+    assert homes.paid_as(task) <= {"audit_repaid", "jackpot"}
+    assert abs(homes.gain(VERIFIER) - record.estimate.verifier_fee) < FEES
+    assert not find_accusation(homes.board(task))
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("status", ["failed", "disputing"])
+def test_the_successor_of_an_accuser_that_stays_away_audits_its_segment(homes: Homes, status: str) -> None:
+    false_segments = tuple(range(1, 11))
+    homes.set_conduct(SOLVER, false_segments=false_segments)
+    task = homes.submit(SUBMITTER, TaskTerms(segments=10, interval=2, audits=1))
+    homes.until_audit(task, status)
+    failed = homes.board(task).audits[0].failed
+    homes.switch_off(WEEK + HOUR, VERIFIER)
+    assert homes.board(task).required == failed
+    assert homes.gain(SOLVER) <= 0, "the cheat does not get the accuser's bond"
+    assert not homes.paid_as(task)
+    homes.verifier(SECOND, bond=BOND)
+    homes.run(lambda: len(homes.board(task).audits) > 1 and homes.board(task).audits[1].segments)
+    assert set(failed) < set(homes.board(task).audits[1].segments)
+
+
+@pytest.mark.extended
+def test_a_home_that_sleeps_before_each_of_its_moves_wins(homes: Homes) -> None:
+    """The cheat moves whenever the verifier has switched off. Those nights add up to far more than a week."""
+    task = catch_cheat(homes)
+    nights = 0
+    while homes.dispute(0).status == disputes.OPEN:
+        if homes.dispute(0).waits_for == "challenger":
+            assert homes.dispute(0).challenger_blocks <= WEEK
+            moves = homes.dispute(0).moves
+            homes.set_conduct(SOLVER, offline=True)
+            homes.switch_off(DAY - HOUR, VERIFIER, SOLVER)
+            homes.set_all((SOLVER, VERIFIER), offline=False)
+            homes.run(lambda moves=moves: homes.dispute(0).moves > moves or homes.dispute(0).ended)
+            nights += 1
+        else:
+            homes.step()
+    assert nights * (DAY - HOUR) > WEEK
+    assert homes.slashed(task) <= {SOLVER}
+    assert homes.dispute(0).status == disputes.CHALLENGER_WON
+
+
+@pytest.mark.extended
+def test_a_bettor_gets_the_time_that_the_verifier_has_used(homes: Homes) -> None:
+    task = bet_blindly(homes)
+    homes.switch_off(WEEK - HOUR, VERIFIER)
+    homes.come_back(VERIFIER)
+    homes.wait(20)
+    assert abs(homes.board(task).window - homes.clock - WEEK) < 30
+    homes.switch_off(WEEK, SOLVER, VERIFIER)
+    assert not homes.run_to_status(task, "settled").slashes
+    assert homes.gain(STRANGER) < 0
+
+
+@pytest.mark.extended
+def test_a_bet_against_a_verifier_that_stays_away_wins_nothing(homes: Homes) -> None:
+    task = bet_blindly(homes)
+    homes.switch_off(WEEK + 2 * HOUR, VERIFIER)
+    assert homes.slashed(task) == {VERIFIER}
+    assert -FEES < homes.gain(STRANGER) < 0
+
+
+@pytest.mark.extended
+def test_a_verifier_whose_clock_runs_out_is_not_called_a_liar(homes: Homes) -> None:
+    catch_cheat(homes)
+    homes.switch_off(WEEK - HOUR, VERIFIER)
+    reasons: list[str] = []
+
+    def is_replaced() -> bool:
+        reasons.extend(event.reason for event in homes.events() if isinstance(event, proofs.VerifierReplaced))
+        return bool(reasons)
+
+    homes.run(is_replaced)
+    assert reasons == [MISSED_MOVE]
+
+
+@pytest.mark.extended
+def test_an_accusation_stands_after_a_week_and_pays_only_the_audit(homes: Homes) -> None:
+    task = catch_cheat(homes, "accusing", TOLERANT)
+    before = len(homes.task(task).payments)
+    homes.switch_off(WEEK, SOLVER)
+    assert not homes.slashed(task)
+    record = homes.run_to_status(task, "pooled")
+    assert homes.slashed(task) == {SOLVER}
+    assert {payment.role for payment in record.payments[before:]} <= {"audit_repaid", "jackpot"}
+
+
+# --- the upgrade
+
+
+def upgrade(homes: Homes) -> None:
+    homes.upgrade(Rules.of(system.RULES_VERSION))
+    homes.check()
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("status", ["failed", "disputing"])
+def test_the_upgrade_gives_an_accuser_its_week(status: str) -> None:
+    with Homes(7) as homes:
+        task = catch_cheat(homes, status)
+        upgrade(homes)
+        homes.switch_off(WEEK - HOUR, VERIFIER)
+        homes.come_back(VERIFIER)
+        homes.run_to_status(task, "pooled")
+        assert homes.slashed(task) == {SOLVER}
+        homes.check()
+
+
+@pytest.mark.extended
+def test_the_upgrade_gives_a_verifier_a_week_to_answer_a_bet() -> None:
+    with Homes(7) as homes:
+        task = bet_blindly(homes)
+        upgrade(homes)
+        homes.switch_off(WEEK - HOUR, VERIFIER)
+        homes.come_back(VERIFIER)
+        homes.wait(20)
+        homes.switch_off(WEEK, SOLVER, VERIFIER)
+        assert not homes.run_to_status(task, "settled").slashes
+        homes.check()
+
+
+@pytest.mark.extended
+def test_the_upgrade_gives_an_accused_solver_its_week() -> None:
+    with Homes(7) as homes:
+        task = catch_cheat(homes, "accusing", TOLERANT)
+        upgrade(homes)
+        homes.switch_off(WEEK - HOUR, SOLVER)
+        assert not homes.slashed(task)
+        homes.run_to_status(task, "pooled")
+        homes.check()
