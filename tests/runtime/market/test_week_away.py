@@ -167,21 +167,20 @@ def test_the_successor_of_an_accuser_that_stays_away_audits_its_segment(homes: H
 
 @pytest.mark.extended
 def test_a_home_that_sleeps_before_each_of_its_moves_wins(homes: Homes) -> None:
-    """The cheat moves whenever the verifier has switched off. Those nights add up to far more than a week."""
+    """The cheat moves whenever the verifier has switched off. The first absence has used up nearly the whole week."""
     task = catch_cheat(homes)
     nights = 0
     while homes.dispute(0).status == disputes.OPEN:
         if homes.dispute(0).waits_for == "challenger":
             assert homes.dispute(0).challenger_blocks <= WEEK
             moves = homes.dispute(0).moves
-            homes.set_conduct(SOLVER, offline=True)
-            homes.switch_off(DAY - HOUR, VERIFIER, SOLVER)
+            homes.switch_off((DAY if nights else WEEK) - HOUR, VERIFIER, SOLVER)
             homes.set_all((SOLVER, VERIFIER), offline=False)
             homes.run(lambda moves=moves: homes.dispute(0).moves > moves or homes.dispute(0).ended)
             nights += 1
         else:
             homes.step()
-    assert nights * (DAY - HOUR) > WEEK
+    assert nights > 1
     assert homes.slashed(task) <= {SOLVER}
     assert homes.dispute(0).status == disputes.CHALLENGER_WON
 
