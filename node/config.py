@@ -39,8 +39,8 @@ RPC_PORT = 9944
 DEVELOPMENT_WINDOW = 16 * DEFAULT_WINDOW
 """Blocks whose state can still be read: a busy development chain makes many blocks a second."""
 BLOB_CAPACITY = 20 * 1024**3
-FAUCET_AMOUNT = 2_000 * TOKEN
-"""Twice a worker's default bond, or a test network's minimum stake."""
+FAUCET_AMOUNT = 11_000 * TOKEN
+"""A verifier's default bond, which is the largest, and a tenth for fees."""
 FAUCET_GRANTS = 5
 """One for each role on a machine."""
 BLOB_CACHE = 2 * 1024**3

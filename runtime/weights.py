@@ -197,6 +197,7 @@ CALLS = {
     "workers.set_ask": 3_200_000,
     "workers.set_limits": 1_300_000,
     "workers.set_terms": 140_000,
+    "workers.take_tolerant": 140_000,
     "workers.silence": 1_300_000,
     "workers.unbond": 3_900_000,
     "workers.withdraw": 490_000,

@@ -121,6 +121,7 @@ def market_workers(world: World) -> Iterator[Case]:
     yield Case("workers.declare", call(busy, workers.Declare("solver", 2)))
     yield Case("workers.set_limits", call(busy, workers.SetLimits("solver", 2**40, 2**40)))
     yield Case("workers.set_terms", call(busy, workers.SetTerms("solver", 2**40, True)))
+    yield Case("workers.take_tolerant", call(busy, workers.TakeTolerant("solver", True)))
     yield Case("workers.bond_more", call(busy, workers.BondMore("solver", TOKEN)))
     yield Case("workers.unbond", call(leaving, workers.Unbond("solver", fat.BOND)))
     yield Case("workers.withdraw", call(gone, workers.Withdraw("solver")))

@@ -17,12 +17,13 @@ import click
 
 from solvent.cli.client.faucet import describe_grant, request_tokens
 from solvent.cli.node.accounts import write_key
-from solvent.cli.options import JSON, NODE_URL, combine, option_with_default
+from solvent.cli.options import JSON, NODE_URL, combine
 from solvent.cli.output import AMOUNT, fail, format_amount, print_json, say, warn
 from solvent.cli.paths import UserPath
 from solvent.cli.suri import read_secret, signer_option
 from solvent.cli.worker_risk import Risk, assess_risk
 from solvent.client import Client, NodeUnreachable
+from solvent.default_bonds import choose_default_bond, describe_default_bonds
 from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.extrinsics.sending import describe_refusal, send_and_wait
@@ -204,8 +205,13 @@ def account(key: Path, url: str, as_json: bool) -> None:
     type=UserPath(dir_okay=False),
     help="Write the key that the worker signs with to this file.",
 )
-@option_with_default("--bond", "1000", AMOUNT, "Fund a bond of this many SOLV, and cap the proxy there.")
-def worker(role: str, key: Path | None, suri: str | None, url: str, as_json: bool, out: Path, bond: int) -> None:
+@click.option(
+    "--bond",
+    type=AMOUNT,
+    help="Fund a bond of this many SOLV, and cap the proxy there. Default: the bond that the worker has, or else "
+    f"{describe_default_bonds()}. A whistleblower gets a solver's.",
+)
+def worker(role: str, key: Path | None, suri: str | None, url: str, as_json: bool, out: Path, bond: int | None) -> None:
     """Set up a worker's account, write the key that the worker needs, and state what it can lose.
 
     That key is a proxy, so KEY can stay on another machine. On a chain without proxies, it is a copy of KEY.
@@ -215,13 +221,18 @@ def worker(role: str, key: Path | None, suri: str | None, url: str, as_json: boo
         raise click.UsageError(f"--out must be another file than {key_file}, which holds the account's own key")
     with Client(url) as client:
         setup = AccountSetup(client, _choose_key(key, suri))
+        is_bond_named = bond is not None
+        if bond is None:
+            proxies = client.read(caps.PROXIES, setup.account) or ()
+            cap = next((one.cap for one in proxies if one.kind == caps.WORKER), None)
+            bond = choose_default_bond(client, setup.account, role, cap)
         if role == "whistleblower" or client.read(workers.WORKERS, (setup.account, role)) is None:
             setup.fund(bond, "the bond")
         setup.write_worker_key(out, bond)
         option = "" if role == "whistleblower" else f" --bond {Decimal(bond) / TOKEN:f}"
         is_proxy = isinstance(read_secret(f"@{out}"), ProxySeed)
         risk = assess_risk(client, setup.account, is_proxy, role, bond)
-        if risk.is_capped and risk.total.amount != bond:
+        if is_bond_named and risk.is_capped and risk.total.amount != bond:
             cap = format_amount(risk.total.amount)
             warn(f"the existing proxy keeps its cap of {cap}, and can bond no more; change it with solvent proxy add")
         setup.finish(as_json, f"solvent worker {role} --from @{out}{option}", risk)

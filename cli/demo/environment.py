@@ -78,7 +78,8 @@ class DemoEnvironment:
     def start_worker(self, name: str, role: str, suri: str, *options: str) -> Child:
         """Start a worker process that logs JSON lines."""
         common = ("--url", self.url, "--from", suri, "--work-dir", str(self.folder / "workers"), "--log-format", "json")
-        return self.family.start(name, "worker", role, *common, *options)
+        consent = () if role == "whistleblower" else ("--tolerant-tasks",)
+        return self.family.start(name, "worker", role, *common, *consent, *options)
 
     def wait(self, what: str, happened: Callable[[], bool], child: Child | None = None) -> None:
         """Wait until something is true, every child alive. Raises `ScenarioFailed`."""

@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from solvent.node.config import DEVELOPMENT_BALANCE, FAUCET_AMOUNT
+from solvent.node.config import DEVELOPMENT_BALANCE
 from solvent.node.keystore import write_private
 from solvent.runtime.crypto import public_key
 from solvent.runtime.parameters import TOKEN
 
-FAUCET_BALANCE = 1000 * (FAUCET_AMOUNT + 10 * TOKEN)
-"""Enough for a thousand grants, with fees."""
+FAUCET_BALANCE = 2_010_000 * TOKEN
+"""Enough for 180 default grants. With much more, and the stake that follows, a role's account would be too small a
+share of all tokens to carry a vote."""
 TOTAL_STAKE = FAUCET_BALANCE * 7 // 2
 """Over three times the faucet's balance, so that whoever empties the faucet and stakes it all cannot stop finality."""
 DEVELOPMENT_SECRETS = {

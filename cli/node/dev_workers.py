@@ -30,7 +30,7 @@ PROMISED_GFLOPS = 2**24
 OFFERED_PERCENT = 90
 """The part of its funds, and of the free disk, that a worker offers. The rest is for fees, and for the node."""
 LEAST_BOND = 1_000 * TOKEN
-"""The default of ``--bond``."""
+"""The least ``--bond``, however little its account has."""
 LEAST_DISK = 64 * 1024**3
 """The default of ``--max-disk``. A worker lowers it to what is free."""
 SILENT_SECONDS = 12 * WRITE_SECONDS

@@ -29,7 +29,9 @@ def worker_arguments(folder: Path, role: str, url: str) -> list[str]:
     """
     workers, states = (folder / "workers").resolve(), find_folder(folder, "solver").as_uri()
     sharing = ["--states-url", states] if role == "solver" else ["--allow-url", f"{states}/"]
-    return ["worker", role, "--from", secret_of(folder, role), "--url", url, "--work-dir", str(workers), *sharing]
+    consent = [] if role == "whistleblower" else ["--tolerant-tasks"]
+    common = ["--from", secret_of(folder, role), "--url", url, "--work-dir", str(workers)]
+    return ["worker", role, *common, *sharing, *consent]
 
 
 def watch_workers(folder: Path) -> Callable[[bytes, Task], bool]:

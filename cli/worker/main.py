@@ -34,6 +34,7 @@ from solvent.cli.url_options import take_url_policy, url_options
 from solvent.cli.worker.check import build_check
 from solvent.cli.worker.cluster import open_cluster, require_cluster_options
 from solvent.cli.worker.config import read_config
+from solvent.default_bonds import DEFAULT_BONDS, describe_default_bonds
 from solvent.keys import ProxySeed, account_of
 from solvent.machine.directories import data_path
 from solvent.machine.resources import MAX_THREADS, count_cores, total_memory
@@ -74,7 +75,7 @@ SECTIONS = {
     "Account and node": ("--config", "--from", "--password-file", "--url", "--node-timeout"),
     "Market": (
         *("--price", "--bond", "--capacity", "--max-stake", "--max-window", "--speed", "--private-tasks"),
-        *("--no-rejoin", "--extra-segments"),
+        *("--tolerant-tasks", "--no-rejoin", "--extra-segments"),
     ),
     "Resources": ("--device", "--threads", "--jobs", "--max-memory", "--max-disk", "--work-dir"),
     "Cluster": ("--cluster", "--cluster-storage", "--spread"),
@@ -174,12 +175,12 @@ _offer_options = combine(
         click.IntRange(1),
         "Ask this price, in units (10^-9 SOLV) per gas. One gas is a thousand scalar operations.",
     ),
-    option_with_default(
+    click.option(
         "--bond",
-        "1000",
-        AMOUNT,
-        "Bond this many SOLV. The bond weights the draws, covers the stakes of open jobs, and is slashed for "
-        "wrong or missing work. Fines count towards it, unless they took the whole bond: raise it to replace them.",
+        type=AMOUNT,
+        help="Bond this many SOLV. The bond weights the draws, covers the stakes of open jobs, and is slashed for "
+        "wrong or missing work. Fines count towards it, unless they took the whole bond: raise it to replace them. "
+        f"Default: the bond that the worker has, or else {describe_default_bonds()}.",
     ),
     option_with_default(
         "--capacity",
@@ -198,6 +199,12 @@ _offer_options = combine(
         default=True,
         show_default=True,
         help="Accept private tasks whose allowlist includes this worker.",
+    ),
+    click.option(
+        "--tolerant-tasks",
+        is_flag=True,
+        help="Also accept tolerant tasks. They lock larger stakes, and rounding errors alone can cost an honest solver "
+        "its stake.",
     ),
     click.option(
         "--cluster",
@@ -227,12 +234,20 @@ _offer_options = combine(
 )
 
 
-def _read_offer(session: Session, options: dict[str, Any]) -> Offer:
+def _read_offer(session: Session, role: str, options: dict[str, Any]) -> Offer:
     from solvent.ml.workers.registration import Offer
     from solvent.ml.workers.service.departure import clear_departure, has_departed
 
-    names = ("price", "bond", "capacity", "max_stake", "private_tasks", "max_window")
-    offer = Offer(*(options[name] for name in names))
+    offer = Offer(
+        price=options["price"],
+        bond=DEFAULT_BONDS[role] if options["bond"] is None else options["bond"],
+        capacity=options["capacity"],
+        max_stake=options["max_stake"],
+        private=options["private_tasks"],
+        max_window=options["max_window"],
+        tolerant=options["tolerant_tasks"],
+        has_default_bond=options["bond"] is None,
+    )
     if not options.get("no_rejoin"):
         clear_departure(session)
     elif has_departed(session):
@@ -328,7 +343,11 @@ def solver(states_url: str, corrupt_step: int | None, corrupt_value: int | None,
     from solvent.ml.workers.solver import Solver
 
     strategy = solver_strategy(options["strategy"], corrupt_step, corrupt_value)
-    _serve("solver", options, lambda session: Solver(session, _read_offer(session, options), strategy, states_url))
+
+    def build(session: Session) -> Solver:
+        return Solver(session, _read_offer(session, "solver", options), strategy, states_url)
+
+    _serve("solver", options, build)
 
 
 @command.command(cls=WorkerCommand, sections=SECTIONS)
@@ -342,7 +361,7 @@ def solver(states_url: str, corrupt_step: int | None, corrupt_value: int | None,
     help="With --strategy accomplice: pass this solver's proofs without replaying them.",
 )
 def verifier(friend: bytes | None, **options: Any) -> None:
-    """Run a verifier: replay random segments of proofs, and dispute mismatches.
+    """Run a verifier: replay the trainings of solvers, and dispute mismatches.
 
     A late or wrong verdict costs part of the bond, and so can going offline during an audit.
     """
@@ -352,7 +371,7 @@ def verifier(friend: bytes | None, **options: Any) -> None:
     if (options["strategy"] == "accomplice") != (friend is not None):
         raise click.UsageError("--strategy accomplice and --accomplice-of must be used together")
     strategy = verifier_strategy(options["strategy"], friend or b"")
-    _serve("verifier", options, lambda session: Verifier(session, _read_offer(session, options), strategy))
+    _serve("verifier", options, lambda session: Verifier(session, _read_offer(session, "verifier", options), strategy))
 
 
 @command.command(cls=WorkerCommand, sections=SECTIONS)

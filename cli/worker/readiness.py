@@ -18,6 +18,7 @@ from solvent.cli.suri import is_address, read_secret
 from solvent.cli.worker.cluster import check_cluster
 from solvent.cli.worker_risk import assess_risk
 from solvent.client import Client, ClientError, NodeUnreachable
+from solvent.default_bonds import DEFAULT_BONDS, choose_default_bond
 from solvent.errors import BadArgument, InsufficientBalance, ProxyFailed
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.keys import ProxySeed, account_of
@@ -57,6 +58,8 @@ def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[C
             yield from _check_chain(client)
             network = client.read(system.PARAMETERS)
             gas_per_second = network.market.gas_per_block * 1000 * 1000 / network.block.slot_milliseconds
+            if role in workers.ROLES and options["bond"] is None:
+                options = options | {"bond": _choose_bond(client, role, account, isinstance(secret_key, ProxySeed))}
             if account is not None:
                 yield from _check_proxy(client, secret_key)
                 yield _check_money(client, role, account, options.get("bond", 0), isinstance(secret_key, ProxySeed))
@@ -147,6 +150,17 @@ def _check_chain(client: Client) -> Iterator[Check]:
         yield Check("clock", "in sync with the chain")
 
 
+def _choose_bond(client: Client, role: str, account: bytes | None, is_proxy: bool) -> int:
+    """Return the bond of a worker that is started without ``--bond``."""
+    if account is None:
+        return DEFAULT_BONDS[role]
+    return choose_default_bond(client, account, role, _read_cap(client, account) if is_proxy else None)
+
+
+def _read_cap(client: Client, account: bytes) -> int | None:
+    return next((one.cap for one in list_proxies(client, account) if one.kind == caps.WORKER), None)
+
+
 def _check_money(client: Client, role: str, account: bytes, bond: int, is_proxy: bool) -> Check:
     """Check that the balance covers fees and the bond; for a whistleblower, the bond of a dispute."""
     network = client.read(system.PARAMETERS)
@@ -158,7 +172,7 @@ def _check_money(client: Client, role: str, account: bytes, bond: int, is_proxy:
         if not (known and known.bond) and bond < network.market.minimum_bond:
             least = show_amount(network.market.minimum_bond, "up")
             return Check("money", f"a bond of {format_amount(bond)} is too small", f"set --bond to {least} or more")
-        cap = next((one.cap for one in list_proxies(client, account) if one.kind == caps.WORKER), None)
+        cap = _read_cap(client, account)
         if not (known and known.bond) and is_proxy and cap is not None and bond > cap:
             summary = f"a bond of {format_amount(bond)} is above the proxy's cap of {format_amount(cap)}"
             return Check("money", summary, "lower --bond, or let the owner bond with `solvent proxy add --bond`")

@@ -99,25 +99,26 @@ class Request:
         default=None,
         metadata=task_option(
             Count(),
-            help="Segments that each verifier replays, besides the initialization. Default: 3, or as many as the "
-            "minimum stake needs to deter cheating. With fewer, the solver must stake more. With --assurance full: "
-            "those on which each verifier is checked.",
+            help="Replay only this many random segments per verifier, besides the initialization; implies --assurance "
+            "sampled, whose default is 3, or as many as the minimum stake needs to deter cheating. With --assurance "
+            "full: those on which each verifier is checked.",
         ),
     )
-    """How many random segments each verifier replays, besides the initialization. With ``assurance="full"``, verifiers
-    replay all segments anyway. ``audits`` is then the number of each verifier's segments that whistleblowers may replay
-    once more, to check the verifier."""
+    """How many random segments each verifier replays, besides the initialization. It implies ``assurance="sampled"``.
+    If you also give ``assurance="full"``, verifiers replay all segments. ``audits`` is then the number of each
+    verifier's segments that whistleblowers may replay once more, to check the verifier."""
 
     verifiers: int = field(
         default=1,
         metadata=task_option(
             Count(),
-            help="Number of verifiers that audit the task. If their stake would keep ordinary bonds out, the same "
-            "audits are divided among more.",
+            help="Number of verifiers. They divide a full audit's segments, and each stakes less. A sampled audit is "
+            "divided among more if its stake would keep ordinary bonds out.",
         ),
     )
-    """The minimum number of verifiers. If an audit needs more stake than some verifiers can lock, it may be divided
-    among more verifiers, who each stake less."""
+    """The number of verifiers. They divide the segments of a full audit, and each stakes less. All but the first then
+    need one checkpoint of the solver's. If a sampled audit needs more stake than some verifiers can lock, it may be
+    divided among more."""
 
     price_limit: int | None = field(
         default=None,
@@ -178,11 +179,12 @@ class Request:
         default=None,
         metadata=task_option(
             OneOf((tasks.SAMPLED, tasks.FULL)),
-            help="sampled: a few segments are replayed. full: all are, divided among --verifiers, for a little over "
-            "twice the training's fee. Default: sampled, unless --value is cheaper with full.",
+            help="full: every segment is replayed, for a little over twice the training's fee. sampled: only a few "
+            "are, so a single false one usually passes. Default: full, or sampled with --audits or --mode tolerant.",
         ),
     )
-    """``sampled`` (the default) replays a few segments; ``full`` replays all, divided among the ``verifiers``."""
+    """``full`` replays every segment, and ``sampled`` only a few. The default is ``full``, unless you give ``audits``
+    or ``mode="tolerant"``."""
 
     value: float | str | None = field(
         default=None,

@@ -66,6 +66,7 @@ from solvent.ml.submitter.matching.detection_guarantee import Guarantee, log_war
 from solvent.ml.submitter.matching.missing_workers import find_shortage
 from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Finished, Job, Plan, Round, Rule, Single
+from solvent.ml.submitter.pricing.audit_level import with_assurance, with_assurance_of
 from solvent.ml.submitter.pricing.proxy_fees import read_spendable
 from solvent.ml.submitter.pricing.task_terms import covers_proxies, with_price_limit
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
@@ -228,6 +229,7 @@ class Run:
             plan.rule.require_measurable(run.builder.bundle)
             if plan.ranks_models and not all(bundle.record.test_samples for bundle in run.builder.bundles.values()):
                 raise NotMeasurable("ranking the variants needs a test set: make DATA a pair (train, test)")
+            request = patiently(client, partial(with_assurance, client, request))
             # Workers may have come or gone during the compilation.
             run._set_request(patiently(client, partial(with_price_limit, client, request)))
             run._price_for_current_workers()
@@ -259,6 +261,8 @@ class Run:
                 f"run {journal.name!r} is on another chain than {client.url}; it began at {journal.url}"
             )
 
+        first_task = journal.entries[0].task if journal.entries else None
+        journal.request["assurance"] = with_assurance_of(client, read_request(journal), first_task).assurance
         run = cls(secret_key, client, folder, journal, open_compiled)
         if client is not node:
             weakref.finalize(run, client.close)

@@ -139,3 +139,11 @@ def replay_roots(runner: StepRunner, job: Job, start: State, steps: Collection[i
             room = runner.executor.view_state(room)
             roots.append(keeper.root_of(room))
     return keeper.root_of(runner.executor.view_state(room)), roots
+
+
+def replay_forward(
+    runner: StepRunner, job: Job, start: State, steps: Collection[int]
+) -> tuple[bytes, list[bytes], Tensors]:
+    """Replay a job, and return what `replay_roots` does, and the final state, from which the next job can start."""
+    end, roots = replay_roots(runner, job, start, steps)
+    return end, roots, runner.state(keep_unchanged(runner.checked, start, job.steps))

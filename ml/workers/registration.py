@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from solvent.amounts import format_amount
+from solvent.default_bonds import choose_default_bond
 from solvent.errors import ExtrinsicExpired, InsufficientBalance, SubmissionRefused, WaitTimedOut
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.exact.speed import promise_speed
@@ -57,6 +58,10 @@ class Offer:
     """The scalar operations per second that it promises. It takes no task that asks for more."""
     measures_speed: bool = False
     """Whether the promised speed follows that of a cluster's machines."""
+    tolerant: bool = False
+    """Whether it takes tolerant tasks."""
+    has_default_bond: bool = False
+    """Whether its operator named no bond, so that `choose_default_bond` replaces ``bond``."""
 
 
 def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
@@ -68,7 +73,7 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     record: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
     session.copy_watch.require_alone(role, record.jobs if record else ())
     supply = session.compute.supply
-    offer = _fit_to_cluster(session, supply, offer)
+    offer = _fit_to_cluster(session, supply, _fit_default_bond(session, role, offer))
     terms = _build_terms(session, role, offer)
     session.metrics.terms = terms
 
@@ -110,10 +115,12 @@ def _state_offer(
     role = terms.role
     if record is not None:  # before an ask that could bring a task which this worker cannot run, or does not want
         _state_terms(session, terms)
+        _state_tolerance(session, role, offer.tolerant)
         declare_rules(session, role)
     if record is None or record.bond == 0:
         _register(session, role, offer, limits)
         _state_terms(session, terms)
+        _state_tolerance(session, role, offer.tolerant)
     else:
         has_lapsed = session.has_lapsed(role)
         has_changed = _update_offer(session, record, offer, limits)
@@ -157,6 +164,13 @@ def _register(session: Session, role: str, offer: Offer, limits: Sequence[worker
     register = workers.Register(role, offer.bond, offer.price, offer.capacity)
     session.call_all("workers", (register, *limits))
     session.log.event("registered", account=session.address, bond=offer.bond, price=offer.price)
+
+
+def _fit_default_bond(session: Session, role: str, offer: Offer) -> Offer:
+    if not offer.has_default_bond:
+        return offer
+    proxy = find_proxy(session.chain, session.secret_key)
+    return replace(offer, bond=choose_default_bond(session.chain, session.account, role, proxy.cap if proxy else None))
 
 
 def _fit_to_cluster(session: Session, supply: Supply, offer: Offer) -> Offer:
@@ -228,6 +242,15 @@ def _state_terms(session: Session, terms: workers.SetTerms) -> None:
     max_stake = None if terms.maximum_stake == consent.ANY_STAKE else terms.maximum_stake
     gflops = speed_in_operations(terms.speed, session.chain.read(system.PARAMETERS).block) / 1e9
     session.log.event("terms_stated", max_stake=max_stake, private=terms.private, gflops=round(gflops, 2))
+
+
+def _state_tolerance(session: Session, role: str, takes: bool) -> None:
+    """Put on chain whether the worker takes tolerant tasks, unless the chain has that."""
+    if session.chain.read(system.RUNTIME_VERSION) < consent.TOLERANT_CONSENT_SINCE:
+        return
+    if (session.chain.read(workers.TOLERATES, (session.account, role)) is not None) != takes:
+        session.call("workers", workers.TakeTolerant(role, takes))
+        session.log.event("tolerant_taken" if takes else "tolerant_refused")
 
 
 def declare_rules(session: Session, role: str) -> None:

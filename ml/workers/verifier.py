@@ -1,4 +1,4 @@
-"""The verifier: accepts audits with a committed secret, replays the drawn segments, and defends its verdict.
+"""The verifier: accepts audits with a committed secret, replays its segments, and defends its verdict.
 
 ``drawn -> accept -> (beacon) -> replay -> verdict``; after a *fail* it opens the dispute and plays it to the end, after
 a *pass* it opens a witness, and at the end of the window the secret behind it (`witnesses`). Its secrets follow from
@@ -246,7 +246,8 @@ class Verifier(HasStrategy):
         if self.demander.waits(proved.id):
             return False
         secret = self.secret(proved.id, proved.task.attempt)
-        segments = proofs.audit_segments(proved.spec, audit, secret, read_options(self.session, proved.id))
+        options = read_options(self.session, proved.id)
+        segments = proofs.audit_segments(proved.spec, audit, secret, options)
         is_new = self._drawn.get(proved.id) != proved.task.attempt
         if is_new:
             if not audit.reported:
@@ -262,7 +263,7 @@ class Verifier(HasStrategy):
             if is_tolerant and not failed and self._report_next(proved, audit, secret, segments):
                 return True
         except StateMissing as missing:
-            if is_new:
+            if is_new and not options.full_audit:
                 ask_for_all(self.session, proved.id, proved.spec, proved.proof, segments)
             return self.demander.request_state(proved.id, proved.task.attempt, secret, missing, audit.deadline)
         seals = () if failed else self._witness(proved, segments).seals()
@@ -274,6 +275,8 @@ class Verifier(HasStrategy):
     def _find_failure(self, proved: ProvedTask, segments: Sequence[int]) -> tuple[int, ...]:
         """Return the first segment whose exact replay differs, if any: one decides. The initialisation comes first,
         since it needs nothing that the solver could withhold. Raises `StateMissing`."""
+        if read_options(self.session, proved.id).full_audit:
+            return self._replay_forward(proved, segments)
         with self.auditor.side_by_side(proved, segments) as replays:
             for segment in segments:
                 try:
@@ -288,6 +291,22 @@ class Verifier(HasStrategy):
                     holds = self.auditor.holds(proved, segment)
                 if not holds:
                     return (segment,)
+        return ()
+
+    def _replay_forward(self, proved: ProvedTask, segments: Sequence[int]) -> tuple[int, ...]:
+        """Return the first false segment of a full audit, if any. Each starts from this verifier's own result, which it
+        keeps for disputes. Only a share that begins in the middle needs a state of the solver's, and may raise
+        `StateMissing`."""
+        for segment in segments:
+            try:
+                holds = self.auditor.holds_forward(proved, segment)
+            except StateMissing:
+                if segment - 1 not in segments:
+                    raise
+                self.auditor.recompute_state(proved, segment)  # its own file is lost or damaged
+                holds = self.auditor.holds_forward(proved, segment)
+            if not holds:
+                return (segment,)
         return ()
 
     def _report_next(self, proved: ProvedTask, audit: Audit, secret: bytes, segments: Sequence[int]) -> bool:

@@ -10,7 +10,7 @@ from solvent.runtime.pallets.proofs.storage import REPLACED
 from solvent.runtime.pallets.tasks.required_version import needs_slashable_solver
 from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.storage import OVER, POOLED
-from solvent.runtime.pallets.workers.consent import ANY_STAKE, CONSENT_SINCE, accepts, takes_private
+from solvent.runtime.pallets.workers.consent import ANY_STAKE, CONSENT_SINCE, accepts, takes_private, takes_tolerant
 from solvent.runtime.pallets.workers.storage import Chunk, Worker
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.state import State
@@ -122,6 +122,8 @@ class Eligibility:
             return f"the task needs runtime version {needed}, but this worker has declared version {self.rules}"
         if readers is not None and not self.takes_private:
             return "the task is private, and this worker has not opted in (--private-tasks)"
+        if task.spec.mode == tasks.TOLERANT and not takes_tolerant(state, worker.account, worker.role):
+            return "the task is tolerant, and this worker has not opted in (--tolerant-tasks)"
         if most is not None and reservation.stake > most:
             stake = show_amount(reservation.stake, "up")
             return f"the task needs a stake of {stake}, above --max-stake of {show_amount(most, 'down')}"
@@ -198,6 +200,8 @@ class Eligibility:
         options = tasks.options_of(state, task_id)
         asked = (options.challenge_blocks, options.minimum_speed)
         asks = [ask for ask in asks if accepts(state, ask.account, workers.VERIFIER, stake, is_private, EVER, asked)]
+        if task.spec.mode == tasks.TOLERANT:
+            asks = [ask for ask in asks if takes_tolerant(state, ask.account, workers.VERIFIER)]
         return len(tasks.filter_by_footprint(state, task_id, workers.VERIFIER, asks))
 
     def _not_drawn_to_audit(self, task: tasks.Task, board: proofs.Board | None) -> str:

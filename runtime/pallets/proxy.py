@@ -38,7 +38,7 @@ REASON = b"proxy"
 ALL = ("*",)
 PERMITTED = {
     WORKER: {
-        "workers": ("register", "set_ask", "declare", "set_limits", "set_terms", "bond_more", "renew"),
+        "workers": ("register", "set_ask", "declare", "set_limits", "set_terms", "take_tolerant", "bond_more", "renew"),
         "tasks": ("accept", "decline", "heartbeat", "attach_losses"),
         "proofs": (
             "register",

@@ -8,6 +8,7 @@ from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.tasks import NO_OPTIONS, OPTIONS_SINCE, Estimate, Options, TaskSpec
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job
+from solvent.runtime.pallets.tasks.footprints import include_audit
 from solvent.runtime.pallets.tasks.pool import estimate_pool
 from solvent.runtime.pallets.tasks.private import PRIVATE_SINCE
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -88,10 +89,11 @@ def pool_as_of(
         least=price.verifier_lock + reserves.verifier,
         size=price.verifier_lock,
         rules=needed if allowlist is None else max(needed, PRIVATE_SINCE),
-        footprint=footprint,
+        footprint=include_audit(footprint, spec, options),
         options=options,
         allowlist=allowlist,
         leaves_half=allowlist is not None,
+        is_tolerant=spec.mode == tasks.TOLERANT,
     )
     barred = [submitter] if submitter else []
     spare_bond = as_of(rules, workers.spare_bond)

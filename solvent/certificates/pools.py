@@ -20,6 +20,7 @@ EXCLUDED = {
     "window": "refusing a challenge window of {window:,} blocks",
     "speed": "below the minimum speed",
     "private": "refusing private tasks",
+    "tolerant": "refusing tolerant tasks",
     "bond": "too small a bond for a stake of {stake} and its reserve",
     "stake_limit": "refusing a stake of {stake}",
     "changed": "changing their offer",

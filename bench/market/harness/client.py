@@ -19,13 +19,10 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 
 
-def order_as_client(
-    market: PalletMarket, name: str, terms: TaskTerms, states_interval: bool = True
-) -> tuple[Order, Guarantee]:
+def order_as_client(market: PalletMarket, name: str, terms: TaskTerms) -> tuple[Order, Guarantee]:
     """Return the order that the shipped client makes of a plan, and what its estimate promises.
 
-    The order may have more verifiers and a higher price limit than the plan. Unless the user ``states_interval``,
-    it may also have shorter segments.
+    The order may have more verifiers and a higher price limit than the plan.
     Raises `InvalidRequest` as the client does.
     """
     client = cast(Client, market.connection(name))
@@ -33,7 +30,7 @@ def order_as_client(
     plain = _find_programs(asked)
     request = Request(
         mode=terms.mode,
-        checkpoint_interval=terms.interval if states_interval else None,
+        checkpoint_interval=terms.interval,
         audits=terms.audits,
         assurance=tasks.FULL if terms.full_audit else tasks.SAMPLED,
         readers=tuple(to_ss58(account(reader)) for reader in terms.readers),
@@ -45,7 +42,6 @@ def order_as_client(
 
     spec = offer.spec
     sized = terms._replace(audits=spec.audits, verifiers=spec.verifiers, price_limit=spec.price_limit, fee=0)
-    sized = sized._replace(segments=spec.steps // spec.checkpoint_interval, interval=spec.checkpoint_interval)
     order = market.order(name, sized)
     assert order.spec == spec, "the client has changed a term that a plan cannot state"
     submission = order.calls[0]

@@ -114,7 +114,7 @@ class Market(Books):
         capacity: int = CAPACITY,
     ) -> Solver:
         """Enrol a solver. ``step`` is where a ``corrupt`` one errs."""
-        offer = Offer(self.price if price is None else price, bond, capacity)
+        offer = Offer(self.price if price is None else price, bond, capacity, tolerant=True)
         build = partial(Solver, offer=offer, strategy=solver_strategy(strategy, step))
         return self.enrol(name, SOLVER, build, limits=limits, strategy=strategy)
 
@@ -130,7 +130,7 @@ class Market(Books):
         accomplice_of: str = "",
     ) -> Verifier:
         """Enrol a verifier. An ``accomplice`` passes the proofs of the solver ``accomplice_of``."""
-        offer = Offer(self.price if price is None else price, bond, capacity)
+        offer = Offer(self.price if price is None else price, bond, capacity, tolerant=True)
         favoured = account(accomplice_of) if accomplice_of else b""
         build = partial(Verifier, offer=offer, strategy=verifier_strategy(strategy, favoured))
         return self.enrol(name, VERIFIER, build, strategy=strategy, silent_at=silent_at)
@@ -156,7 +156,9 @@ class Market(Books):
     ) -> Worker:
         """Enrol a worker of any role that asks the default price. A whistleblower checks every segment, at no cost."""
         if role == SOLVER:
-            build = partial(Solver, offer=Offer(self.price, BOND, CAPACITY), strategy=solver_strategy(strategy))
+            build = partial(
+                Solver, offer=Offer(self.price, BOND, CAPACITY, tolerant=True), strategy=solver_strategy(strategy)
+            )
             return self.enrol(name, role, build, strategy=strategy, silent_at=silent_at)
         if role == VERIFIER:
             return self.verifier(name, strategy, silent_at=silent_at, accomplice_of=accomplice_of)

@@ -238,7 +238,7 @@ class World:
             self.market.holder(name, bond=bond)
         else:
             speed = MEMBER_SPEED if is_member and self.setting.needs_speed else 0
-            offer = Offer(ask, bond, CAPACITY, speed=speed)
+            offer = Offer(ask, bond, CAPACITY, speed=speed, tolerant=True)
             build = partial(Solver if role == "solver" else Verifier, offer=offer)
             self.market.enrol(name, role, build, strategy=HONEST)
             if is_member:

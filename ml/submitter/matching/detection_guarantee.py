@@ -184,13 +184,15 @@ class Guarantee:
     def _is_tolerant(self) -> bool:
         return self.spec.mode == tasks.TOLERANT
 
-    @staticmethod
-    def _advise(pool: tasks.Pool) -> str:
+    def _advise(self, pool: tasks.Pool) -> str:
         largest = max(pool.exclusions, key=lambda exclusion: exclusion.stake, default=None)
         if largest is not None and largest.reason == tasks.Reason.PRICE:
             return " A higher price limit admits more."
         if largest is not None and largest.reason in (tasks.Reason.BOND, tasks.Reason.STAKE_LIMIT):
-            return " Fewer steps per task, or shorter segments, admit more."
+            smaller_audit = "more `verifiers`" if self.level == tasks.FULL else "shorter segments"
+            return f" Fewer steps per task, or {smaller_audit}, admit more."
+        if largest is not None and largest.reason == tasks.Reason.TOLERANT:
+            return " Exact mode admits more."
         if largest is not None and largest.reason == tasks.Reason.PAUSED:
             return " Paused and lapsed verifiers count until they unbond, since they could return and collude."
         return ""

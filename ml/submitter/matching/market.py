@@ -17,6 +17,7 @@ from solvent.ml.training.precision.int8_programs import estimate_saving
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Assurance, Estimate, Options, TaskSpec
+from solvent.runtime.pallets.tasks.footprints import include_audit
 from solvent.runtime.pallets.tasks.pricing import largest_value
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.required_version import list_programs
@@ -24,7 +25,7 @@ from solvent.runtime.pallets.tasks.reserves import Reserves, compute_reservation
 from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.stakes import covered_by
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
-from solvent.runtime.pallets.workers.consent import CONSENT_SINCE
+from solvent.runtime.pallets.workers.consent import CONSENT_SINCE, TOLERANT_CONSENT_SINCE
 from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
 from solvent.runtime.parameters import BlockParameters
 from solvent.runtime.vm.check import CheckedProgram
@@ -115,7 +116,8 @@ def find_needs(
     verifiers = find_supporting(client, workers.VERIFIER, verifier_version)
 
     reserves = reserves_for(client, bundle, spec, estimate, options)
-    obstacle = find_obstacle(client, spec, estimate, reserves, footprint, is_undercounted(bundle, options))
+    may_draw_smaller = is_undercounted(bundle, options)
+    obstacle = find_obstacle(client, spec, estimate, reserves, footprint, may_draw_smaller, options.full_audit)
     if not obstacle:
         obstacle = find_speed_obstacle(client, spec, options.minimum_speed)
 
@@ -184,7 +186,8 @@ def _find_version_and_footprint(
     # The footprint depends only on the sizes of the start tensors, so their roots are left blank.
     start_tensors = [Item(bytes(32), tensor_type.bytes) for _, _, tensor_type in (init or train).start_state]
     version = tasks.newest_feature(spec, train, init, derived, options).since
-    return version, tasks.compute_footprint(spec, programs, start_tensors, options.recompute)
+    footprint = tasks.compute_footprint(spec, programs, start_tensors, options.recompute)
+    return version, include_audit(footprint, spec, options)
 
 
 def find_solvers(
@@ -208,11 +211,13 @@ def find_solvers(
     resources = footprint.of(workers.SOLVER)
     supporting = find_supporting(client, workers.SOLVER, version)
     limits = dict(client.items(workers.LIMITS))
+    exact_only = find_exact_only(client, spec)
     return [
         Ask(worker.price, worker.account, worker.bond)
         for key, worker in client.items(workers.WORKERS)
         if worker.role == workers.SOLVER
         and worker.account in supporting
+        and key not in exact_only
         and worker.price <= spec.price_limit
         and worker.bond >= max(minimum_bond, worker.locked + lock)
         and len(worker.jobs) < worker.capacity
@@ -267,13 +272,16 @@ def find_obstacle(
     reserves: Reserves,
     size: tasks.Footprint,
     may_draw_smaller: bool = False,
+    replays_all: bool = False,
 ) -> str:
     """Explain why a task would wait: too few workers, or their prices, bonds or resource limits. Empty if it won't.
 
     :param may_draw_smaller: whether the task `is_undercounted`.
+    :param replays_all: whether its audit is full.
     """
     bonded = {key: worker for key, worker in client.items(workers.WORKERS) if worker.bond}
     limits = dict(client.items(workers.LIMITS))
+    exact_only = find_exact_only(client, spec)
     for role, count in _count_by_role(spec).items():
         waits = f"It would wait for a {role}"
         members = {key: worker for key, worker in bonded.items() if worker.role == role and worker.capacity}
@@ -282,6 +290,13 @@ def find_obstacle(
             registered = sum(worker.role == role for worker in bonded.values())
             state = "registered" if registered == len(members) else f"active, of {registered:,} registered"
             return f"{waits}: it needs {count}, and {len(members)} {verb} {state}."
+
+        members = {key: worker for key, worker in members.items() if key not in exact_only}
+        if len(members) < count:
+            return (
+                f"{waits}: it needs {count}, and {len(members)} would take a tolerant task. Use exact mode, or start "
+                "workers with `--tolerant-tasks`."
+            )
 
         asks = sorted(worker.price for worker in members.values())
         price = asks[count - 1]
@@ -293,6 +308,8 @@ def find_obstacle(
         bond = bonds[-count]
         if bond < lock:
             remedy = "A lower price limit locks less" if spec.price_limit > price else "Fewer steps per task lock less"
+            if role == workers.VERIFIER and replays_all:
+                remedy += ", and so do more `verifiers`, who divide the audit"
             return (
                 f"{waits}: it locks {show_amount(lock, 'up')} of a bond, and theirs are at most "
                 f"{format_amount(bond)}. {remedy}."
@@ -311,6 +328,15 @@ def find_obstacle(
                 return f"Too few verifiers can audit it: {needs}. {DECLINED_AUDIT} {remedy}"
             return f"{waits}: {needs}. {remedy}"
     return ""
+
+
+def find_exact_only(client: Client, spec: TaskSpec) -> set[tuple[bytes, str]]:
+    """Return the accounts and roles of the workers that refuse a task for being tolerant; none if it is exact."""
+    if spec.mode != tasks.TOLERANT:
+        return set()
+    declarations = client.items(workers.KNOWLEDGE)
+    choosing = {key for key, declaration in declarations if declaration.rules >= TOLERANT_CONSENT_SINCE}
+    return choosing.difference(key for key, _ in client.items(workers.TOLERATES))
 
 
 def find_speed_obstacle(client: Client, spec: TaskSpec, minimum_speed: int) -> str:

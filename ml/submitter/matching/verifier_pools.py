@@ -161,14 +161,6 @@ class Pools:
             stake -= pool.excluded_for(tasks.Reason.ALLOWLIST).stake
         return stake * (PARTS - self.market.catch_chance)
 
-    def count_solvers(self, needed: workers.Limits) -> int:
-        """Return how many solvers offer this much memory and disk, or state no limits."""
-        solvers = workers.roster(self._state, workers.SOLVER)
-        if self.asks_lapse:
-            solvers = tuple(one for one in solvers if workers.require_worker(self._state, one, workers.SOLVER).capacity)
-        offers = (workers.LIMITS.get(self._state, (account, workers.SOLVER)) for account in solvers)
-        return sum(limits is None or limits.covers(needed) for limits in offers)
-
     def can_require_slashable(
         self, spec: TaskSpec, options: Options, lock: Reservation, needed: workers.Limits
     ) -> bool:

@@ -26,6 +26,7 @@ MAPS: Sequence[Map[Any, Any]] = (
     workers.WORKERS,
     workers.ROSTER,
     workers.TERMS,
+    workers.TOLERATES,
     workers.KNOWLEDGE,
     workers.LIMITS,
     PAUSED,

@@ -1,6 +1,7 @@
 """Sizing a task's audits: so that ordinary bonds can take them, and so that they deter tampering of a given value.
 
-A verifier locks ten times its fee, so a large audit is split among several verifiers.
+A verifier locks ten times its fee, so a large sampled audit is split among several verifiers. A full audit is split
+only on request, because each later share needs a checkpoint of the solver's.
 
 Stake costs the submitter nothing, but a solver must be able and willing to lock it, and the chain limits it by the
 task's price. More audits need less of it.
@@ -78,13 +79,15 @@ def divide_audit(segments: int, verifiers: int) -> tuple[int, int]:
 
 
 def split_audit(pools: Pools, spec: TaskSpec, options: Options) -> TaskSpec:
-    """Return a task with its audit divided among more verifiers, if its stake keeps too many of them out."""
+    """Return a task with its sampled audit divided among more verifiers, if its stake keeps too many of them out."""
+    if options.full_audit:
+        return spec
     unsplit = pools.estimate(spec, options)
     if not any(exclusion.reason in LOCK_REASONS for exclusion in unsplit.pool.exclusions):
         return spec
 
     pool_stakes = {spec: unsplit.pool.stake}
-    for split in _list_splits(spec, options, pools.market):
+    for split in _list_splits(spec, pools.market):
         pool = pools.estimate(split, options).pool
         if pool.stake > unsplit.pool.stake and pool.verifiers >= split.verifiers:
             pool_stakes[split] = pool.stake
@@ -102,18 +105,11 @@ def split_audit(pools: Pools, spec: TaskSpec, options: Options) -> TaskSpec:
     return min(good_splits, key=count_replayed)
 
 
-def _list_splits(spec: TaskSpec, options: Options, market: MarketParameters) -> Iterator[TaskSpec]:
+def _list_splits(spec: TaskSpec, market: MarketParameters) -> Iterator[TaskSpec]:
     """Yield a task with each larger number of verifiers, who together replay at least as many segments."""
-    segments = _count_training_segments(spec)
-    samples = spec.audits * spec.verifiers
-    replayed = segments if options.full_audit else samples
+    replayed = spec.audits * spec.verifiers
     for verifiers in range(spec.verifiers + 1, min(replayed, market.maximum_verifiers) + 1):
-        if options.full_audit:  # the jackpot fee follows the samples, so they are divided too
-            samples_each = min(samples, segments) // verifiers
-            audits = max(samples_each, 1)
-        else:
-            audits = -(-replayed // verifiers)
-        yield replace(spec, audits=audits, verifiers=verifiers)
+        yield replace(spec, audits=-(-replayed // verifiers), verifiers=verifiers)
 
 
 def _count_training_segments(spec: TaskSpec) -> int:

@@ -23,11 +23,11 @@ from solvent.ml.submitter.matching.market import (
 )
 from solvent.ml.submitter.matching.verifier_pools import Pools
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, take_worker_snapshot
+from solvent.ml.submitter.pricing.audit_level import may_become_full
 from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest_audit, list_alternatives, split_audit
 from solvent.ml.submitter.pricing.block_space import build_placeholder, require_block_space, validate_depth
 from solvent.ml.submitter.pricing.cached_reads import with_cached_reads
 from solvent.ml.submitter.pricing.costs import price, price_covering_fees
-from solvent.ml.submitter.pricing.shorter_segments import shorten_segments
 from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.ml.submitter.pricing.task_terms import covers_proxies, options_for, spec_of
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
@@ -157,29 +157,23 @@ def _offer_for_pools(
 def _size_offer(
     client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, pools: Pools, for_proxies: bool
 ) -> Offer:
-    def split(unsplit: TaskSpec, audit_options: Options) -> TaskSpec:
-        divided = split_audit(pools, unsplit, audit_options)
-        if request.checkpoint_interval is not None:
-            return divided
-        return shorten_segments(client, bundle, pools, unsplit, divided, audit_options)
-
     requested_limit = spec.price_limit
     limit_for_stake = None
     # The price limit decides who could be drawn, so it is settled first.
     spec, _ = price_covering_fees(client, bundle, spec, replace(options, deterred=0), for_proxies)
     if options.deterred:
         unsplit = list_alternatives(
-            client, spec, options, may_add=request.audits is None, may_be_full=request.assurance is None
+            client, spec, options, may_add=request.audits is None, may_be_full=may_become_full(client, request)
         )
         alternatives = []
         for audited_spec, audit_options in unsplit:
-            alternatives.append((split(audited_spec, audit_options), audit_options))
+            alternatives.append((split_audit(pools, audited_spec, audit_options), audit_options))
         limit_for_fees = spec.price_limit
         spec, options = choose_cheapest_audit(client, bundle, alternatives, pools)
         if spec.price_limit > limit_for_fees:
             limit_for_stake = spec.price_limit
     else:
-        spec = split(spec, options)
+        spec = split_audit(pools, spec, options)
     spec, estimate = price_covering_fees(client, bundle, spec, options, for_proxies)
 
     needs = find_needs(client, bundle, spec, estimate, options, pools)

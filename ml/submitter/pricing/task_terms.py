@@ -14,6 +14,7 @@ from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.schedule_parts import Part, choose_part
 from solvent.ml.submitter.matching.market import default_price_limit
 from solvent.ml.submitter.matching.min_speed import choose_deadline_options, count_training_blocks
+from solvent.ml.submitter.pricing.audit_level import choose_assurance
 from solvent.ml.submitter.pricing.audit_sizing import divide_audit
 from solvent.ml.submitter.pricing.costs import market_of, price
 from solvent.ml.submitter.request import DEFAULT_REQUEST, DefaultPricedRequest, Request
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 KEPT_BYTE_OPERATIONS = 200
 """Scalar operations that take as long as storing one byte of a checkpoint (`solvent bench protocol`)."""
 DEFAULT_AUDITS = 3
-"""The default number of segments that each verifier replays."""
+"""The default number of segments that each verifier of a sampled audit replays."""
 DEFAULT_TOLERANT_INTERVAL = 10
 """The default steps per segment in tolerant mode, where rounding errors grow from step to step."""
 MINIMUM_EXACT_INTERVAL = 2
@@ -78,7 +79,7 @@ def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Te
     interval = usable_interval(request, default_interval, part.steps)
     seed, order_seed = part.seeds or (secrets.randbits(63), secrets.token_bytes(32))
     segments = -(-part.steps // interval)
-    audits, verifiers = _choose_audit(request, segments, market)
+    audits, verifiers = _choose_audit(request, choose_assurance(client, request), segments, market)
     return training.bundle.Terms(
         salt=training.proof.READS_PARTIAL + secrets.token_bytes(24),
         base=part.base,
@@ -124,9 +125,9 @@ def usable_interval(request: Request, default_interval: int, steps: int) -> int:
     return min(max(interval, minimum), steps)
 
 
-def _choose_audit(request: Request, segments: int, market: MarketParameters) -> tuple[int, int]:
+def _choose_audit(request: Request, assurance: str, segments: int, market: MarketParameters) -> tuple[int, int]:
     """Return the audits per verifier, and the number of verifiers."""
-    if request.assurance == tasks.FULL:
+    if assurance == tasks.FULL:
         default_audits, verifiers = divide_audit(segments, request.verifiers)
         if verifiers > market.maximum_verifiers:
             raise InvalidRequest(f"`verifiers` is {request.verifiers}; it must be at most {market.maximum_verifiers}")
@@ -150,7 +151,7 @@ def options_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request
     options = choose_deadline_options(client, bundle, spec, request.min_speed)
     return replace(
         options,
-        full_audit=request.assurance == tasks.FULL,
+        full_audit=choose_assurance(client, request) == tasks.FULL,
         challenge_blocks=_choose_challenge_window(client, bundle, spec, options, request.challenge_blocks),
         # The user's `value` (--value) is the chain's `deterred`: what tampering might gain. The chain's own `value` is
         # something else: what a refuted proof costs the submitter. No request sets that; a run does, for a task that

@@ -25,6 +25,7 @@ from solvent.ml.submitter.engine.adoption import adopt_task
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.launch.cost_cap import choose_limit, fit_quote
 from solvent.ml.submitter.plan import CheckpointStops, Single, Stops
+from solvent.ml.submitter.pricing.audit_level import with_assurance_of
 from solvent.ml.submitter.request import to_solv
 from solvent.ml.submitter.retry import wait_until
 from solvent.ml.submitter.run import Run, require_private_programs
@@ -187,7 +188,10 @@ def _create_run(payer: Payer, requested: RequestedTraining, sent: EarlierTask | 
     """
     identity = requested.identity
     source = _choose_bundle(requested)
-    create = partial(Run.create, payer.secret_key, payer.client, source, identity.plan, requested.request)
+    request = requested.request
+    if sent is not None and payer.client.read(tasks.TASKS, sent.task_id) is not None:
+        request = with_assurance_of(payer.client, request, sent.task_id)
+    create = partial(Run.create, payer.secret_key, payer.client, source, identity.plan, request)
     run = create(requested.name, former_name=requested.former_name, accept=Kind)  # `run_stages` has checked
     task_seed = derive_task_seed(identity.fingerprint)
     if task_seed is not None:  # in the request, it would change the training's identity and make parts wait

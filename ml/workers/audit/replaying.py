@@ -15,13 +15,13 @@ from solvent.ml.training.checkpoints.partial_checkpoints import pack_listing
 from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.proof import checkpoint_steps
-from solvent.ml.training.replay import StepRunner, replay, replay_roots
+from solvent.ml.training.replay import StepRunner, replay, replay_forward, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.admission.resuming import readmit
 from solvent.ml.workers.audit.lost_states import StateLost, recompute_end
 from solvent.ml.workers.audit.result_cache import ResultCache, roots_note
 from solvent.ml.workers.audit.side_by_side import Replay, SideBySide
-from solvent.ml.workers.audit.withheld_checkpoints import StateMissing, fetch_start
+from solvent.ml.workers.audit.withheld_checkpoints import NOT_THERE, StateMissing, fetch_start
 from solvent.ml.workers.inputs.private_tasks import require_real_proof
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.proved_task import ProvedTask
@@ -90,6 +90,16 @@ class Replayer:
         """Return whether replaying a segment ends in the registered checkpoint."""
         return self._replay(proved, segment)[-1] == proved.proof.checkpoints[segment]
 
+    def holds_forward(self, proved: ProvedTask, segment: int) -> bool:
+        """Return whether a segment `holds`, and if so keep its end, so that the next one needs no state of the
+        solver's. Raises `StateMissing`."""
+        if not self.has_replayed(proved, segment):
+            if segment == tasks.first_segment(proved.spec) == 1:  # the task continues a training
+                with suppress(*NOT_THERE):
+                    self.keep_state(proved, segment, self.inputs_of(proved.id, proved.spec).start())
+            self._prepare_replay(proved, segment, is_spare=False, keeps_end=True)()
+        return self.holds(proved, segment)
+
     def roots(self, proved: ProvedTask, segments: Sequence[int]) -> tuple[bytes, ...]:
         """Return the state roots behind the witness of these segments."""
         inner_roots: list[bytes] = []
@@ -125,19 +135,26 @@ class Replayer:
             packed_roots = self.result_cache.require(proved.id, roots_note(proved.proof, segment))
         return [packed_roots[offset : offset + 32] for offset in range(0, len(packed_roots), 32)]
 
-    def _prepare_replay(self, proved: ProvedTask, segment: int, is_spare: bool) -> Replay:
+    def _prepare_replay(self, proved: ProvedTask, segment: int, is_spare: bool, keeps_end: bool = False) -> Replay:
         """Fetch a segment's start state, and return its replay. Raises `StateMissing`."""
         job = claim_of(proved.spec, proved.proof.checkpoints, segment).job
         start = self.state_before(proved, segment)
 
         def replay_segment() -> bool:
             runner = (self.build_runner if is_spare else self.runner)(proved.id, proved.spec, segment)
+            arguments = (runner, job, start, proofs.inner_steps(job.steps))
+            end_state = None
             with ThreadPoolExecutor(1, "keeping") as pool:
                 # Writing mostly waits for the disk. If it fails, the call below repeats it and reports the error.
                 pool.submit(self.keep_state, proved, segment, start)
-                end, inner = self.run(proved.id, replay_roots, runner, job, start, proofs.inner_steps(job.steps))
-            self.note_roots(proved.id, proved.proof, segment, (*inner, end))
+                if keeps_end:
+                    end, inner, end_state = self.run(proved.id, replay_forward, *arguments)
+                else:
+                    end, inner = self.run(proved.id, replay_roots, *arguments)
             same = end == proved.proof.checkpoints[segment]
+            if same and end_state is not None:  # before the roots, after which a restart does not repeat the segment
+                self.keep_state(proved, segment + 1, end_state)
+            self.note_roots(proved.id, proved.proof, segment, (*inner, end))
             self.keep_state(proved, segment, start, is_disputed=not same and proved.spec.mode == tasks.EXACT)
             self.session.log.event(
                 "segment_replayed", task=proved.id.hex(), segment=segment, steps=job.steps, same=same, root=end.hex()

@@ -48,6 +48,8 @@ SENTENCES: dict[str, str | tuple[str, ...]] = {
     "bond_not_raised": "The bond stays at {bond}: {reason}",
     "limits_stated": "Published limits of {memory} of memory and {disk} of disk.",
     "terms_stated": "Taking {private}, staking {max_stake} on a job, and promising {gflops} GFLOP/s.",
+    "tolerant_taken": "Taking tolerant tasks too.",
+    "tolerant_refused": "Taking no more tolerant tasks.",
     "rules_declared": "Declared support for runtime version {version}.",
     "runtime_outdated": "The network's {reason}.",
     "offer_not_updated": "Finishing the jobs at hand, but the offer on chain is out of date: {reason}",

@@ -13,7 +13,7 @@ from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
 from solvent.runtime.pallets.tasks.pool import COUNTED, Pool, Portion, build_pool, compute_required_stake, sample_stakes
 from solvent.runtime.pallets.tasks.required_version import needs_slashable_solver, required_version_of
 from solvent.runtime.pallets.tasks.reserves import Reservation
-from solvent.runtime.pallets.tasks.spec import compute_task_id
+from solvent.runtime.pallets.tasks.spec import TOLERANT, compute_task_id
 from solvent.runtime.pallets.tasks.storage import Task, options_of
 from solvent.runtime.pallets.workers import consent, presence
 from solvent.runtime.pallets.workers.auction import draw_solver
@@ -170,4 +170,5 @@ def _build_job(ctx: Context, task: Task, role: str, stake: int, least: int) -> J
         options=options_of(state, task_id),
         allowlist=allowlist,
         leaves_half=allowlist is not None and role == workers.VERIFIER and not predates_upgrade(state, task),
+        is_tolerant=task.spec.mode == TOLERANT,
     )

@@ -40,6 +40,8 @@ class Reason(StrEnum):
     """The task asks for a higher speed than its terms state."""
     PRIVATE = "private"
     """It does not take private tasks."""
+    TOLERANT = "tolerant"
+    """It does not take tolerant tasks."""
     BOND = "bond"
     """Its whole bond is too small for the job's lock."""
     STAKE_LIMIT = "stake_limit"
@@ -75,6 +77,8 @@ class Job(NamedTuple):
     """The accounts that may be drawn for a private task; None for a public one."""
     leaves_half: bool
     """Whether the job must leave half of a bond unlocked (`Eligibility.spare`)."""
+    is_tolerant: bool = False
+    """Whether the task is in tolerant mode, to which a worker must have agreed."""
 
 
 SpareBond = Callable[[State, bytes, str], int]
@@ -131,6 +135,7 @@ class Eligibility:
             (Reason.WINDOW, job.options.challenge_blocks > (terms.longest_window if terms else 0)),
             (Reason.SPEED, job.options.minimum_speed > (terms.speed if terms else 0)),
             (Reason.PRIVATE, is_private and not consent.takes_private(terms, version)),
+            (Reason.TOLERANT, job.is_tolerant and not consent.takes_tolerant(self.state, account, job.role)),
             (Reason.BOND, worker.bond < self._market.minimum_bond or lockable < job.least),
             (Reason.STAKE_LIMIT, terms is not None and min(job.stake, spare) > terms.maximum_stake),
             (Reason.CHANGED, self._last_change(worker, terms, declaration) > self._since),
@@ -155,10 +160,11 @@ class Eligibility:
     ) -> int:
         """Return the last block in which a worker changed anything that decides about this job. Nobody may join a draw
         whose beacon it has seen."""
-        consents_by_version = self.job.allowlist is not None and terms is None
+        opted_in_at = consent.TOLERATES.get(self.state, (worker.account, worker.role)) if self.job.is_tolerant else 0
+        consents_by_version = opted_in_at is None or (self.job.allowlist is not None and terms is None)
         needs_version = self.job.rules > system.FIRST_RULES or consents_by_version
         declared_at = declaration.since if declaration and needs_version else 0
-        return max(worker.since, terms.since if terms else 0, declared_at)
+        return max(worker.since, terms.since if terms else 0, declared_at, opted_in_at or 0)
 
     def _has_capacity(self, worker: workers.Worker) -> bool:
         if len(worker.jobs) < worker.capacity:

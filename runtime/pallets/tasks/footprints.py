@@ -50,7 +50,8 @@ class Footprint(Record):
     memory: U63
     """The memory of any worker that computes the task."""
     disk: U63
-    """The disk for its samples, step scalars and start state."""
+    """The disk for its samples, step scalars and start state, and for the checkpoints that the verifier of a full audit
+    keeps."""
     checkpoints: U63
     """The further disk in which the solver keeps all checkpoints."""
 
@@ -77,6 +78,17 @@ def bound_footprint(
 ) -> Footprint:
     """Return the footprint that the chain stores: `compute_footprint`, without computing a deep program's schedule."""
     return _build_footprint(spec, programs, start, recompute, _bound_schedule)
+
+
+def include_audit(footprint: Footprint, spec: TaskSpec, options: Options) -> Footprint:
+    """Return a footprint with the checkpoints that the verifier of a full audit computes and keeps. The solver needs
+    as much as before."""
+    if not options.full_audit:
+        return footprint
+    states = segment_count(spec)
+    kept = footprint.checkpoints * (-(-(states - 1) // spec.verifiers) + 1) // states
+    disk = min(footprint.disk + kept, MAXIMUM_AMOUNT)
+    return Footprint(memory=footprint.memory, disk=disk, checkpoints=footprint.checkpoints - kept)
 
 
 def _measure_schedule(program: CheckedProgram) -> int:

@@ -108,7 +108,8 @@ class Estimate(Record):
     training_blocks: U63
     """The least time that a solver gets to train and to upload its checkpoints, whatever the spec says."""
     verdict_blocks: U63
-    """A verifier's time to fetch its states, replay its segments and give its verdict."""
+    """A verifier's time to fetch its states, replay its segments and give its verdict. In a full audit, that is at
+    least its share of the solver's time."""
     challenge_blocks: U63
     """The length of the challenge window. The chain adds time to this if the task is exact and no verifier has passed
     its proof."""
@@ -211,6 +212,9 @@ def _compute_times(  # noqa: PLR0913 - a task, and the network that it is for
     fetched_states = audited * (2 if is_tolerant else 1)  # a tolerant audit needs both ends of a segment
     verdict = parameters.verdict_blocks + (init_replay + audited * segment_replay) // speed
     verdict += fetched_states * state // carried
+    if options.full_audit:  # a machine that could have trained the task in time can also audit it
+        training = max(spec.training_blocks, computing + publishing)
+        verdict = max(verdict, -(-training * audited // (segment_count(spec) - 1)))
     challenge = parameters.challenge_blocks + state // carried + max(init_replay, segment_replay) // speed
     profile = parameters.profile_blocks + 2 * segment_replay // speed if is_tolerant else 0
     if verdict > MAXIMUM_BLOCKS:

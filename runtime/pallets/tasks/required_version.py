@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import system
-from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, bound_footprint
+from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, bound_footprint, include_audit
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, OPTIONS_SINCE, Options, SpecError, TaskSpec, compute_task_id
 from solvent.runtime.pallets.tasks.storage import NEEDS, OPTIONS, RECOMPUTATION, STARTS, options_of, requirements_of
@@ -100,7 +100,8 @@ def store_version_and_footprint(
     if version > system.FIRST_RULES:
         NEEDS.put(state, task_id, version)
     programs = list_programs(program, init, derived)
-    FOOTPRINTS.put(state, task_id, bound_footprint(spec, programs, STARTS.get(state, task_id) or (), options.recompute))
+    footprint = bound_footprint(spec, programs, STARTS.get(state, task_id) or (), options.recompute)
+    FOOTPRINTS.put(state, task_id, include_audit(footprint, spec, options))
     if options.recompute:
         for checked in programs:
             RECOMPUTATION.put(state, checked.root, min(recomputation_time(checked), MAXIMUM_AMOUNT))

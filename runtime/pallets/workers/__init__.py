@@ -8,7 +8,8 @@ slashed, and a *reserve* for the costs of its duties. Other pallets decide when 
 
 Storage
 -------
-- By account and role: `WORKERS`, `UNBONDING`, the declared runtime version in `KNOWLEDGE`, `LIMITS`, `TERMS`, `PAUSED`,
+- By account and role: `WORKERS`, `UNBONDING`, the declared runtime version in `KNOWLEDGE`, `LIMITS`, `TERMS`,
+  `TOLERATES`, `PAUSED`,
   `DOWNGRADED` and `LEASES`.
 - By account and job: the stake in `LOCKS`, the reserve in `RESERVED`, unpaid fees in `TABS`, a solver's `GAS`,
   and `WATCHES`.
@@ -19,7 +20,7 @@ Storage
 Calls
 -----
 - The bond: ``register``, ``bond_more``, ``unbond`` and ``withdraw`` (`calls`).
-- The offer: ``set_ask``, ``declare`` and ``set_limits`` (`calls`), ``set_terms`` (`consent`).
+- The offer: ``set_ask``, ``declare`` and ``set_limits`` (`calls`), ``set_terms`` and ``take_tolerant`` (`consent`).
 - A sign of life: ``renew`` (`leases`). `presence` tells when it is due.
 
 States
@@ -48,7 +49,7 @@ from solvent.runtime.pallets.workers.bonds import (
     standing_asks, unlock, unlock_reserve,
 )
 from solvent.runtime.pallets.workers.calls import BondMore, Declare, Register, SetAsk, SetLimits, Unbond, Withdraw
-from solvent.runtime.pallets.workers.consent import PAUSED, TERMS, SetTerms, Terms
+from solvent.runtime.pallets.workers.consent import PAUSED, TERMS, TOLERATES, SetTerms, TakeTolerant, Terms
 from solvent.runtime.pallets.workers.draws import Ask, Choice, choose_solver, choose_verifiers
 from solvent.runtime.pallets.workers.leases import Renew
 from solvent.runtime.pallets.workers.storage import (

@@ -8,10 +8,12 @@ the terms of every candidate (`tasks.eligibility`):
 - It states the speed that it can keep up, since a task with a minimum speed has shorter deadlines.
 - A private task names its workers, so its submitter can pick one that is offline. A worker opts in to such tasks, and
   is not fined before it has accepted one (`tasks.accounting`).
+- A worker opts in to tolerant tasks. Their stakes are several times as large, and rounding alone can cost one.
 - A missed acceptance pauses the ask (`tasks.accounting`), so an outage costs only the jobs assigned before it is
   noticed.
 
 Releases before runtime version 4 can neither opt in nor resume, so their workers are drawn as before and never paused.
+Those before version 8 cannot choose about tolerant tasks, and are drawn for them.
 """
 
 from __future__ import annotations
@@ -25,6 +27,8 @@ from solvent.runtime.weights import CALLS
 
 CONSENT_SINCE = 4
 """The first runtime version whose workers state their terms, and resume a paused ask."""
+TOLERANT_CONSENT_SINCE = 8
+"""The first runtime version whose workers get tolerant tasks only if they ask for them."""
 ANY_STAKE = 2**63 - 1
 """A `Terms.maximum_stake` that only the bond limits."""
 ANY_WINDOW = 2**63 - 1
@@ -63,8 +67,19 @@ class SetTerms(Record):
     """The speed that it promises on a job, in gas per block."""
 
 
+class TakeTolerant(Record):
+    """Be drawn in ``role`` for tolerant tasks too, or no longer."""
+
+    role: str
+    """``solver`` or ``verifier``."""
+    takes: bool
+    """Whether it takes tolerant tasks."""
+
+
 TERMS: Map[tuple[bytes, str], Terms] = PALLET.map("terms", tuple[AccountId, str], Terms)
 """Each worker's terms. One without an entry stakes what its bond allows, and has not opted in to private tasks."""
+TOLERATES: Map[tuple[bytes, str], int] = PALLET.map("tolerates", tuple[AccountId, str], U63)
+"""Worker -> the block in which it opted in to tolerant tasks. Draws for them that go by an earlier block skip it."""
 PAUSED: Map[tuple[bytes, str], int] = PALLET.map("paused", tuple[AccountId, str], U63)
 """Worker -> the block in which a missed acceptance or a lapse paused its ask. Its next ask removes the entry."""
 DOWNGRADED: Map[tuple[bytes, str], int] = PALLET.map("downgraded", tuple[AccountId, str], U63)
@@ -84,6 +99,25 @@ def set_terms(ctx: Context, origin: AccountId, args: SetTerms) -> None:
         speed=args.speed,
     )
     TERMS.put(ctx.state, (origin, args.role), terms)
+
+
+@PALLET.call(weight=CALLS["workers.take_tolerant"])
+def take_tolerant(ctx: Context, origin: AccountId, args: TakeTolerant) -> None:
+    """State whether to take tolerant tasks, for later jobs."""
+    key = (origin, args.role)
+    if not WORKERS.contains(ctx.state, key):
+        raise NotRegistered(f"this account is not registered as {args.role!r}")
+    if args.takes:
+        TOLERATES.put(ctx.state, key, ctx.number)
+    else:
+        TOLERATES.delete(ctx.state, key)
+
+
+def takes_tolerant(state: State, account: bytes, role: str) -> bool:
+    """Return whether a worker takes tolerant tasks."""
+    declaration = KNOWLEDGE.get(state, (account, role))
+    can_choose = declaration is not None and declaration.rules >= TOLERANT_CONSENT_SINCE
+    return not can_choose or TOLERATES.contains(state, (account, role))
 
 
 def accepts(
@@ -133,6 +167,7 @@ def has_declared(state: State, account: bytes, role: str, since: int) -> bool:
 def remove_terms(state: State, account: bytes, role: str) -> None:
     """Remove the terms of a worker that has left."""
     TERMS.delete(state, (account, role))
+    TOLERATES.delete(state, (account, role))
     PAUSED.delete(state, (account, role))
     DOWNGRADED.delete(state, (account, role))
 
@@ -140,7 +175,7 @@ def remove_terms(state: State, account: bytes, role: str) -> None:
 @PALLET.check
 def check_terms(state: State) -> None:
     """Check that terms are removed with their worker, and that a paused ask has no capacity."""
-    for key in TERMS.keys(state):
+    for key in (*TERMS.keys(state), *TOLERATES.keys(state)):
         if not WORKERS.contains(state, key):
             raise InvariantBroken(f"{key} is no worker, and the chain keeps its terms")
     for key in PAUSED.keys(state):

@@ -216,9 +216,9 @@ def _list_requests(run: Run, stops: Sequence[int], parts: Quote) -> Iterator[Req
     interval = min(intervals, key=lambda interval: abs(math.log(interval / cheapest)))
     request = replace(run.request, checkpoint_interval=interval)
 
-    # Segments may be as long as the parts. The default audits would then replay much more than those of the parts.
+    # Segments may be as long as the parts. A sampled audit would then replay much more than those of the parts.
     replayed_steps = sum(spec.audits * spec.checkpoint_interval for spec in specs)
-    if request.audits is None and request.assurance is None and DEFAULT_AUDITS * interval > replayed_steps:
+    if request.audits is None and request.assurance != tasks.FULL and DEFAULT_AUDITS * interval > replayed_steps:
         request = replace(request, audits=max(replayed_steps // interval, 1))
     yield request
 
