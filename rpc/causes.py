@@ -1,4 +1,4 @@
-"""The call behind an event, and the account that made it, seen through proxies and batches."""
+"""The call behind an event, and the account that made it, seen through salts, proxies and batches."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ from solvent.runtime.codec import decode
 from solvent.runtime.errors import CodecError
 from solvent.runtime.pallet import EventRecord
 from solvent.runtime.pallets import proxy, utility
+from solvent.runtime.salt import strip_salt
 
 
 def unwrap(call: Call) -> tuple[bytes | None, Call]:
-    """Return the account that a proxy acts for, and the call that it carries; for any other call, None and itself."""
-    if (call.pallet, call.name) == utility.PROXY:
-        with suppress(CodecError):
+    """Return the account that a proxy acts for, or None, and an extrinsic's call without its salt and its proxy."""
+    with suppress(CodecError):
+        call = strip_salt(call)
+        if (call.pallet, call.name) == utility.PROXY:
             carried: proxy.Proxied = decode(call.arguments, proxy.Proxied)
             return carried.real, carried.call
     return None, call

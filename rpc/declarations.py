@@ -33,7 +33,7 @@ TABLES_HEAD = """\
 
 /** The unsubscribe method of each subscription. */"""
 DUTIES_HEAD = """
-/** The calls that can be operational or free. They must work without a free balance, so they get no random tip. */"""
+/** The calls that can be operational or free. They are urgent, so they may replace a pending call. */"""
 CALLS_HEAD = """
 /**
  * How the arguments of each call are encoded, in the chain's own types. The table is the package's own, so that no node

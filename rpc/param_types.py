@@ -174,3 +174,12 @@ def _parse_subscription(value: Any) -> str:
 
 
 SUBSCRIPTION = ParamType("subscription", {"type": "string", "maxLength": 64}, _parse_subscription)
+
+
+def _parse_boolean(value: Any) -> bool:
+    if not isinstance(value, bool):
+        raise WrongParamType(f"expected true or false, got {describe(value)}")
+    return value
+
+
+BOOLEAN = ParamType("boolean", {"type": "boolean"}, _parse_boolean)

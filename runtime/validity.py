@@ -12,13 +12,14 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from solvent.runtime import crypto, duties, registry
-from solvent.runtime.block import Era, Extrinsic, Header, Inherent, decode_extrinsic, header_hash, signing_message
+from solvent.runtime.block import Call, Era, Extrinsic, Header, Inherent, decode_extrinsic, header_hash, signing_message
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.errors import DEFECTS, CodecError, InvalidExtrinsic
 from solvent.runtime.pallet import CallDefinition, Context
 from solvent.runtime.pallets import caps, proxy, system, transaction_payment, utility
 from solvent.runtime.pallets.workers.bonds import owe
 from solvent.runtime.parameters import PARTS, BlockParameters
+from solvent.runtime.salt import strip_salt
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS, PER_BYTE, compute_extrinsic_weight
 
@@ -36,6 +37,8 @@ class CheckedExtrinsic:
 
     extrinsic: Extrinsic
     """The signed call."""
+    call: Call
+    """Its call, without a salt."""
     definition: CallDefinition
     """The declaration of its call."""
     arguments: Record
@@ -166,11 +169,12 @@ def _compute_priority(limits: BlockParameters, checked: CheckedExtrinsic, ahead:
 
 
 def _ranked_size(checked: CheckedExtrinsic) -> tuple[int, int]:
-    """Return the weight and length that decide a priority. A proxy's call ranks as if its account had signed it."""
-    if not isinstance(checked.arguments, proxy.Proxied):
-        return checked.weight, checked.length
-    added = len(encode(checked.extrinsic.call)) - len(encode(checked.arguments.call))
-    return checked.weight - CALLS["proxy.proxy"] - PER_BYTE * added, checked.length - added
+    """Return the weight and length that decide a priority: as if the account had signed, and without a salt."""
+    call, weight = checked.call, checked.weight
+    if isinstance(checked.arguments, proxy.Proxied):
+        call, weight = checked.arguments.call, weight - CALLS["proxy.proxy"]
+    added = len(encode(checked.extrinsic.call)) - len(encode(call))
+    return weight - PER_BYTE * added, checked.length - added
 
 
 def nonce_tag(signer: bytes, nonce: int) -> bytes:
@@ -215,7 +219,8 @@ def check_extrinsic(
     state: State, number: int, parent_hash: bytes, raw: bytes, item: Extrinsic, verified: bool
 ) -> CheckedExtrinsic:
     """Run every check that does not depend on the block's remaining capacity. Raises `InvalidExtrinsic`."""
-    definition, arguments = _resolve(item)
+    call = _open_envelope(item)
+    definition, arguments = _resolve(call)
     expected = system.nonce(state, item.signer)
     if item.nonce < expected:
         raise InvalidExtrinsic(
@@ -236,6 +241,7 @@ def check_extrinsic(
     longevity = FOREVER if death is None else death - number
     return CheckedExtrinsic(
         extrinsic=item,
+        call=call,
         definition=definition,
         arguments=arguments,
         length=len(raw),
@@ -269,13 +275,21 @@ def _check_proxy(state: State, key: bytes, arguments: proxy.Proxied, fee: int) -
         raise InvalidExtrinsic("not_proxy", str(error)) from None
 
 
-def _resolve(item: Extrinsic) -> tuple[CallDefinition, Record]:
-    """Return the declaration and the decoded arguments of an extrinsic's call. Raises `InvalidExtrinsic`."""
-    definition = registry.find_call(item.call.pallet, item.call.name)
-    if definition is None:
-        raise InvalidExtrinsic("unknown_call", f"there is no call {item.call.pallet}.{item.call.name}"[:200])
+def _open_envelope(item: Extrinsic) -> Call:
+    """Return an extrinsic's call without its salt. Raises `InvalidExtrinsic`."""
     try:
-        arguments = utility.decode_arguments(definition, item.call.arguments)
+        return strip_salt(item.call)
+    except CodecError as error:
+        raise InvalidExtrinsic("malformed", f"the salted call: {error}") from None
+
+
+def _resolve(call: Call) -> tuple[CallDefinition, Record]:
+    """Return the declaration and the decoded arguments of an extrinsic's call. Raises `InvalidExtrinsic`."""
+    definition = registry.find_call(call.pallet, call.name)
+    if definition is None:
+        raise InvalidExtrinsic("unknown_call", f"there is no call {call.pallet}.{call.name}"[:200])
+    try:
+        arguments = utility.decode_arguments(definition, call.arguments)
     except CodecError as error:
         raise InvalidExtrinsic("malformed", f"arguments of {definition.pallet}.{definition.name}: {error}") from None
     return definition, arguments

@@ -23,7 +23,7 @@ from solvent.outcomes import Outcome, decode_entry
 from solvent.pacing import NOW, due_at
 from solvent.runtime.block import Header, extrinsic_hash, header_hash, sign_extrinsic
 from solvent.runtime.codec import Record, encode
-from solvent.runtime.crypto import public_key, to_ss58
+from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import system
 from solvent.runtime.state import Map, Value
 
@@ -249,7 +249,7 @@ class _CountingSigner(Signer):
             nonce, disruptions, asked_at = self._nonces.get(signer, (0, 0, -math.inf))
             if disruptions != self._outbox.disruptions or time.monotonic() > asked_at + NONCE_SECONDS:
                 disruptions = self._outbox.disruptions
-                nonce = self._client.call("system_accountNextIndex", to_ss58(signer))
+                [nonce] = self._fetch_nonce(signer)
                 self._nonces[signer] = nonce, disruptions, time.monotonic()
             lasting = self._lasting
             if anchor is None and (lasting is None or not 0 <= head.number - lasting.number < ERA_BLOCKS // 16):

@@ -316,9 +316,7 @@ class Client:
         :param seed: The account's 32-byte seed, as `solvent.keys.seed_of` returns it.
         :param pallet: The pallet's name, such as ``"balances"``.
         :param args: The call's argument record, such as ``balances.Transfer(to, amount)``.
-        :param tip: An extra fee for priority in the pool, in units. The client adds a random amount below 10,000 units,
-            to tell equal calls apart. It adds nothing to the tip of a call that the chain may treat as free or
-            as urgent, such as a move in a dispute.
+        :param tip: An extra fee for priority in the pool, in units.
         :param anchor: Make the extrinsic valid only in descendants of this block. Use it if the call would be wrong on
             another fork. By default the extrinsic survives a reorganization.
         :returns: The submitted extrinsic, to pass to `wait`.
@@ -390,7 +388,7 @@ class Client:
         :param pallet: The pallet's name.
         :param args: The call's argument record.
         :param tip: An extra fee for priority in the pool, in units.
-        :returns: The current fee in units, including the tip and the random units that the next `submit` adds to it.
+        :returns: The current fee in units, including the tip.
         :raises BadArgument: The seed, pallet or arguments are invalid.
         """
 

@@ -30,6 +30,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.pallets import balances, system
 from solvent.runtime.parameters import PARTS, TESTNET, TOKEN
+from solvent.runtime.salt import strip_salt
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
@@ -234,7 +235,8 @@ def count_final(client: Client, start: int, wanted: int) -> FinalizedTransfers:
         hash_ = client.block_hash(number)
         assert hash_ is not None
         body = client.call("chain_getBlock", "0x" + hash_.hex())["block"]["extrinsics"]
-        calls = [decode_extrinsic(bytes.fromhex(item.removeprefix("0x"))).call for item in body[INHERENTS:]]
+        items = [decode_extrinsic(bytes.fromhex(item.removeprefix("0x"))) for item in body[INHERENTS:]]
+        calls = [strip_salt(item.call) for item in items]
         # Validators send calls of their own.
         transfers = sum(call.pallet == "balances" and call.name == "transfer" for call in calls)
         if transfers:

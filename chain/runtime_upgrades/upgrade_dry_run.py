@@ -19,6 +19,7 @@ from solvent.runtime.pallets import system
 from solvent.runtime.registry import PALLETS
 from solvent.runtime.releases import DIGESTS
 from solvent.runtime.releases.versions import describe_version, is_draft_requested, newest_version
+from solvent.runtime.salt import strip_salt
 from solvent.runtime.state import State, Value
 
 
@@ -148,5 +149,5 @@ def name_of_entry(key: bytes) -> str:
 
 
 def _call_of(raw: bytes) -> str:
-    call = decode_extrinsic(raw).call
+    call = strip_salt(decode_extrinsic(raw).call)
     return f"{call.pallet}.{call.name}"

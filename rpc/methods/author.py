@@ -18,11 +18,12 @@ from solvent.rpc.errors import (
 )
 from solvent.rpc.methods.state import state_at
 from solvent.rpc.node_view import NodeView
-from solvent.rpc.param_types import ACCOUNT, HASH, HEX, list_of, optional
+from solvent.rpc.param_types import ACCOUNT, BOOLEAN, HASH, HEX, list_of, optional
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.block import Extrinsic, decode_extrinsic, extrinsic_hash
 from solvent.runtime.errors import InvalidExtrinsic, SolventError
+from solvent.runtime.salt import is_salted
 from solvent.runtime.state import State
 
 TABLE = MethodTable()
@@ -41,21 +42,26 @@ def invalid(error: InvalidExtrinsic) -> RpcError:
     return RpcError(INVALID_TRANSACTION, f"Invalid Transaction: {error}", {"code": error.code})
 
 
-@TABLE.method("author_submitExtrinsic", extrinsic=HEX, senderKey=optional(HEX))
-def submit_extrinsic(node: NodeView, extrinsic: bytes, senderKey: bytes | None = None) -> HashJson:
+@TABLE.method("author_submitExtrinsic", extrinsic=HEX, senderKey=optional(HEX), mayReplace=optional(BOOLEAN))
+def submit_extrinsic(
+    node: NodeView, extrinsic: bytes, senderKey: bytes | None = None, mayReplace: bool | None = None
+) -> HashJson:
     """Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending.
-    If several programs share an account, each should identify itself by a random `senderKey` of up to 32 bytes. With a
-    `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce.
-    The node refuses a duplicate of an extrinsic that it has recently accepted. If both were sent with a `senderKey`,
-    the error has the field `data.isRepeat`: true if your program sent the original, and false if another program did.
+    It replaces a pending extrinsic that has the same nonce and a lower priority, unless `mayReplace` is false.
+    The node refuses a duplicate of an extrinsic that it has recently accepted. If that is salted, the error has the
+    field `data.isRepeat`, which is true.
+    `senderKey` is for runtime 7, which takes no salt: up to 32 random bytes that identify a program. `data.isRepeat`
+    then says whether the original came with the same key, and `mayReplace` is false.
     """
     if senderKey is not None and not 0 < len(senderKey) <= MAX_SENDER_KEY_BYTES:
         raise InvalidParameter("senderKey", f"expected 1 to {MAX_SENDER_KEY_BYTES} bytes, got {len(senderKey)}")
     try:
-        hash_ = _submit(node, extrinsic, may_replace=senderKey is None)
+        hash_ = _submit(node, extrinsic, may_replace=senderKey is None and mayReplace is not False)
     except RpcError as error:
         first_key = node.pool.get_sender_key(extrinsic_hash(extrinsic))
-        if senderKey is not None and first_key:
+        if first_key is not None and is_salted(decode_extrinsic(extrinsic).call):
+            error.data = {**(error.data or {}), "isRepeat": True}
+        elif senderKey is not None and first_key:
             error.data = {**(error.data or {}), "isRepeat": first_key == senderKey}
         raise
     node.pool.note_local(hash_, senderKey or b"")

@@ -10,6 +10,7 @@ from solvent.runtime import registry
 from solvent.runtime.block import Call
 from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.errors import CodecError
+from solvent.runtime.pallets import proxy, utility
 from solvent.runtime.state import Map, Value
 
 SEED_BYTES = 32
@@ -92,3 +93,11 @@ def storage_key(descriptor: Value[Any] | Map[Any, Any], key: Any) -> bytes:
     if key is not NO_KEY:
         raise TypeError(f"{descriptor.pallet}.{descriptor.name} is a single value: it has no keys")
     return descriptor.key
+
+
+def is_duty(call: Call) -> bool:
+    """Return whether a call can be operational or free, such as a proof, a dispute's move or revoking a proxy."""
+    if (call.pallet, call.name) == utility.PROXY:
+        return is_duty(decode(call.arguments, proxy.Proxied).call)
+    definition = registry.find_call(call.pallet, call.name)
+    return definition is not None and bool(definition.operational or definition.free)

@@ -18,9 +18,9 @@ from solvent.errors import (
     ClientError,
     SubmissionRefused,
 )
-from solvent.extrinsics.arguments import build_call, require_seed
+from solvent.extrinsics.arguments import build_call, is_duty, require_seed
 from solvent.extrinsics.node_reader import NodeReader
-from solvent.extrinsics.salt import Salt, is_duty
+from solvent.extrinsics.salt import Salt
 from solvent.extrinsics.signer import Signer, Submitted
 from solvent.outcomes import (
     convert_units,
@@ -28,12 +28,14 @@ from solvent.outcomes import (
 )
 from solvent.pacing import NOW, DeadlineLock, due_at
 from solvent.runtime.block import (
+    Call,
     Extrinsic,
     Header,
     decode_extrinsic,
 )
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import public_key, to_ss58
+from solvent.runtime.salt import is_salted, strip_salt
 
 MAX_KEPT_EXTRINSICS = 256
 """How many of its latest extrinsics a client keeps, to give them to a node that lacks them."""
@@ -71,8 +73,9 @@ class Sent:
         return item
 
     @property
-    def is_duty(self) -> bool:
-        return is_duty(self.extrinsic.call)
+    def call(self) -> Call:
+        """The extrinsic's call, without its salt."""
+        return strip_salt(self.extrinsic.call)
 
 
 class Outbox:
@@ -121,7 +124,7 @@ class Outbox:
         if is_own:
             with self.signing, due_at(NOW):
                 self._restore(sent.extrinsic.signer)
-        self._transport.retry(lambda: self._post(submitted, with_key=is_own and not sent.is_duty))
+        self._transport.retry(lambda: self._post(submitted, may_replace=not is_own or is_duty(sent.call)))
 
     def replace(self, original: Submitted, replacement: Submitted) -> None:
         """Submit an extrinsic, and keep it instead of another. The caller holds `signing`."""
@@ -149,7 +152,7 @@ class Outbox:
             self._restore(signer)  # or else the nonce could be that of an extrinsic which only another node has
             sent = Sent(sign())
         for earlier in [pending for pending in list(self._sent.values()) if pending.is_doubtful]:
-            is_same = (earlier.extrinsic.signer, earlier.extrinsic.call) == (signer, sent.extrinsic.call)
+            is_same = (earlier.extrinsic.signer, earlier.call) == (signer, sent.call)
             is_recent = sent.submitted.block_number < earlier.submitted.death
             if is_same and is_recent and (not is_anchored or earlier.submitted.anchor == sent.submitted.anchor):
                 sent = earlier
@@ -189,12 +192,12 @@ class Outbox:
         """Submit an extrinsic, retrying across a restart or a failover.
 
         After a lost response some node may have it. No refusal then proves that it is void, so `wait` has to decide.
-        Otherwise, the same bytes from another program are a refusal, since their outcome is that program's.
+        Without a salt, another program can send the same bytes. That is a refusal, since the outcome is that program's.
         """
 
         def attempt() -> None:
             try:
-                self._post(sent.submitted, with_key=not sent.is_duty)
+                self._post(sent.submitted, may_replace=is_duty(sent.call))
             except (httpx.ConnectError, httpx.ConnectTimeout):
                 raise
             except (httpx.TransportError, BadAnswer):
@@ -210,9 +213,16 @@ class Outbox:
 
         self._transport.retry(attempt)
 
-    def _post(self, submitted: Submitted, with_key: bool) -> None:
-        sender_key = [hex_of_bytes(self.salt.sender_key)] if with_key else []
-        self._transport.call_once("author_submitExtrinsic", hex_of_bytes(submitted.raw), *sender_key)
+    def _post(self, submitted: Submitted, may_replace: bool) -> None:
+        """Give the node an extrinsic. Unless it ``may_replace``, a pending one with its nonce stays."""
+        options: tuple[str | bool | None, ...]
+        if may_replace:
+            options = ()
+        elif is_salted(Sent(submitted).extrinsic.call):
+            options = (None, False)
+        else:
+            options = (hex_of_bytes(self.salt.sender_key),)
+        self._transport.call_once("author_submitExtrinsic", hex_of_bytes(submitted.raw), *options)
 
 
 def race_for_nonce(signer: Signer, sign_and_send: Callable[[], _T], is_urgent: bool = False) -> _T:

@@ -1,12 +1,14 @@
-"""Signing a client's calls: their nonces, eras and tips."""
+"""Signing a client's calls: their nonces, eras, salts and tips."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Any
 
-from solvent.extrinsics.arguments import build_call, require_seed
+from solvent.errors import BadArgument
+from solvent.extrinsics.arguments import build_call, is_duty, require_seed
 from solvent.extrinsics.node_reader import NodeReader
-from solvent.extrinsics.salt import Salt
+from solvent.extrinsics.salt import TIP_RANGE, Salt
 from solvent.outcomes import (
     bytes_of_hex,
     decode_answer,
@@ -22,9 +24,11 @@ from solvent.runtime.block import (
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.pallets import system
+from solvent.runtime.salt import SINCE, add_salt
 
 ERA_BLOCKS = 1024
 """Blocks for which an extrinsic stays valid. A development chain makes a block for nearly every extrinsic."""
+MAX_TIP = 2**63 - TIP_RANGE
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,11 +60,14 @@ class Signer:
     def __init__(self, client: NodeReader, salt: Salt) -> None:
         self._client = client
         self._salt = salt
+        self._takes_salt = False
         self._has_proxies = False
 
     def sign(self, secret_key: bytes, pallet: str, args: Record, tip: int, anchor: Header | None = None) -> Submitted:
         """Sign a call with the account's next nonce, as `Client.submit` describes."""
         signer = public_key(require_seed(secret_key))
+        if not isinstance(tip, int) or not 0 <= tip <= MAX_TIP:
+            raise BadArgument(f"a tip is an integer number of units, from 0 to {MAX_TIP}; got {tip!r}")
         genesis_hash = self._client.genesis_hash()
         nonce, head, header = self.prepare(signer, anchor)
         era = mortal_era(ERA_BLOCKS, header.number)
@@ -68,7 +75,10 @@ class Signer:
         if call.pallet in ("proxy", "utility") and not self._has_proxies:
             require_proxies(self._client)
             self._has_proxies = True
-        tip = self._salt.add_to(tip, call)
+        if self._takes_salt:
+            call = add_salt(call, self._salt.value)
+        elif not is_duty(call):
+            tip += self._salt.added_tip
         extrinsic = sign_extrinsic(
             secret_key, call, nonce, tip, era, genesis_hash, header_hash(header), system.SPEC_VERSION
         )
@@ -78,11 +88,16 @@ class Signer:
 
     def prepare(self, signer: bytes, anchor: Header | None) -> tuple[int, Header, Header]:
         """Return what a signature needs: the signer's next nonce, the best block, and the era's first block."""
-        final, answer, nonce = self._client.batch(
-            [("chain_getFinalizedHead", []), ("chain_getHeader", []), ("system_accountNextIndex", [to_ss58(signer)])]
-        )
+        nonce, final, answer = self._fetch_nonce(signer, "chain_getFinalizedHead", "chain_getHeader")
         head = decode_answer(answer["encoded"], Header)
         return nonce, head, anchor or self._lasting_block(head, bytes_of_hex(final))
+
+    def _fetch_nonce(self, signer: bytes, *methods: str) -> list[Any]:
+        """Return a signer's next nonce and the results of other methods. Also learn whether the chain takes a salt."""
+        calls = [("system_rules", []), ("system_accountNextIndex", [to_ss58(signer)])]
+        rules, *results = self._client.batch([*calls, *((method, []) for method in methods)])
+        self._takes_salt = _takes_salt(rules)
+        return results
 
     def _lasting_block(self, head: Header, final: bytes) -> Header:
         """Return the block at which an era starts: the finalized one, unless finality stalled long ago."""
@@ -99,3 +114,10 @@ class Signer:
 
     def on_nonce_doubtful(self) -> None:
         """Note that another program may have taken a nonce, or that an extrinsic may have left a gap."""
+
+
+def _takes_salt(rules: Any) -> bool:
+    """Return whether the next block takes a salt, by ``system_rules``. A new chain gets its runtime in block 1."""
+    first = [upgrade["version"] for upgrade in rules["upgrades"] if upgrade["height"] == hex(1)]
+    version: int = max([rules["version"], *first])
+    return version >= SINCE

@@ -71,10 +71,9 @@ def test_equal_transfers_all_arrive_despite_lost_and_repeated_requests(tmp_path:
     assert run(tmp_path, MANY_SENDERS, random.Random(0)) == ([True] * 12, 12 * 7)
 
 
-def test_one_node_tells_apart_senders_that_drew_the_same_tip(tmp_path: Path) -> None:
+def test_equal_transfers_with_equal_tips_all_arrive(tmp_path: Path) -> None:
     assert run(tmp_path, EQUAL_TIPS + MANY_SENDERS) == ([True] * 12, 12 * 7)
 
 
 def test_an_equal_call_that_lost_its_nonce_does_not_claim_the_other_s_outcome(tmp_path: Path) -> None:
-    fixed_tips = "let tip = 0; crypto.getRandomValues = (array) => array.fill(++tip);"
-    assert run(tmp_path, fixed_tips + USURPED) == ([True, "Expired"], 7)
+    assert run(tmp_path, EQUAL_TIPS + USURPED) == ([True, "Expired"], 7)

@@ -14,9 +14,11 @@ from typing import Any
 import pytest
 
 from solvent.cli.ports import reserve_port
-from solvent.client import Client
+from solvent.client import Client, build_call
+from solvent.runtime.block import Call
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
-from solvent.runtime.pallets import balances
+from solvent.runtime.pallets import balances, system
+from solvent.runtime.salt import strip_salt
 from tests.explorer.browser import Browser
 from tests.support.node import running_node
 
@@ -84,6 +86,18 @@ def test_the_package_encodes_and_signs_as_the_chain_does(client: Client, window:
         "keys": [[one["seed"], one["publicKey"], one["address"]] for one in VECTORS["keys"]],
         "extrinsics": [[one["message"], {"raw": one["encoded"], "hash": one["hash"]}] for one in VECTORS["extrinsics"]],
     }
+
+
+def test_the_package_salts_a_call_as_the_chain_reads_it(client: Client, window: Browser) -> None:
+    code = """
+        const { toHex } = await load("bytes");
+        const { addSalt, buildCall } = await load("extrinsic");
+        const salted = () => addSalt(buildCall("system.remark", { data: "0x01" }));
+        return [salted(), salted()].map((call) => [call.pallet, call.name, toHex(call.arguments).slice(2)]);
+    """
+    first, second = (Call(pallet, name, bytes.fromhex(arguments)) for pallet, name, arguments in run(window, code))
+    assert first != second
+    assert strip_salt(first) == strip_salt(second) == build_call("system", system.Remark(b"\x01"))
 
 
 MISTAKES = {

@@ -55,6 +55,7 @@ from solvent.runtime.dispute.game import open_game
 from solvent.runtime.pallets import caps, disputes, groups, proofs, proxy, system, tasks
 from solvent.runtime.pallets.disputes.demands import placement_name
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.salt import strip_salt
 from tests.scenarios.holder_markets import bundle_of
 from tests.scenarios.market import InlineJobs
 from tests.scenarios.real_nodes import SETTLING_SECONDS, SHORT_BEACON, final_task, has_status
@@ -178,7 +179,7 @@ def set_clock_ahead(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
 
 def list_sent(liar: LyingNode) -> list[str]:
     """Return the names of the calls that were sent, or that a proxy's calls carried."""
-    calls = [decode(raw, Extrinsic).call for raw in liar.extrinsics]
+    calls = [strip_salt(decode(raw, Extrinsic).call) for raw in liar.extrinsics]
     return [(decode(call.arguments, proxy.Proxied).call if call.name == "proxy" else call).name for call in calls]
 
 

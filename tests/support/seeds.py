@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 import zlib
 from types import SimpleNamespace
@@ -40,5 +39,5 @@ def seed_secrets(name: str) -> None:
     )
     for module in (run, submission, task_terms, training, withheld_checkpoints):
         module.secrets = secrets
-    # Tips have a generator of their own, since the number of their draws depends on timing.
-    salt.secrets = SimpleNamespace(randbelow=random.Random(name).randrange, token_bytes=os.urandom)
+    # Extrinsics' salts have a generator of their own, since the number of their draws depends on timing.
+    salt.secrets = SimpleNamespace(token_bytes=random.Random(name).randbytes)

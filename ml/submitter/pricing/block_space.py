@@ -18,8 +18,8 @@ from solvent.runtime.vm.check import MAX_INPUTS, CheckedProgram
 from solvent.runtime.vm.program import MAX_NODES, MAX_PROGRAM_BYTES
 from solvent.runtime.weights import compute_extrinsic_weight
 
-ENVELOPE_BYTES = 256
-"""The most bytes that a signed extrinsic adds to its call."""
+ENVELOPE_BYTES = 320
+"""The most bytes that a signed extrinsic adds to its call, with a proxy and a salt."""
 ADVICE = "use fewer layers, or shorter sequences for recurrent layers"
 """The remedy for a task that is too large."""
 ADVISED_SHARE = 0.9

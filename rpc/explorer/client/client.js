@@ -2,7 +2,7 @@
 
 import { toHex } from "./bytes.js";
 import { Connection, NodeDown, RpcError, pause } from "./connection.js";
-import { addToTip, buildCall, eraFrom, finish, isDuty, signingMessage } from "./extrinsic.js";
+import { addSalt, addToTip, buildCall, eraFrom, finish, isDuty, signingMessage } from "./extrinsic.js";
 
 /** The extrinsic can no longer be included in a block. Sign the call again. */
 export class Expired extends Error {
@@ -23,13 +23,15 @@ const NONCE_ATTEMPTS = 256;
 const DUTY_ATTEMPTS = 16;
 const NONCE_PAUSE_MS = 10;
 const LONGEST_NONCE_PAUSE_MS = 500;
-/**
- * Equal calls with one nonce would have the same bytes, and each sender would take the one execution for its own. So
- * every tip gets a random number of units below this.
- */
+/** The first runtime version that takes a salt, by which equal calls with one nonce have different bytes. */
+const SALT_SINCE = 8;
+/** On an older runtime, every tip gets a random number of units below this instead. */
 const TIP_RANGE = 10_000;
 
-const drawSalt = () => crypto.getRandomValues(new Uint32Array(1))[0] % TIP_RANGE;
+const drawTip = () => crypto.getRandomValues(new Uint32Array(1))[0] % TIP_RANGE;
+/** Whether the next block takes a salt, by `system_rules`. A new chain gets its runtime in block 1. */
+const takesSalt = ({ version, upgrades }) =>
+  version >= SALT_SINCE || upgrades.some((upgrade) => Number(upgrade.height) === 1 && upgrade.version >= SALT_SINCE);
 const isStale = (error) => error.data?.code === "stale_nonce";
 
 /** Whether a refusal may mean that another extrinsic has the nonce. A pool bans one that it found stale. */
@@ -52,12 +54,14 @@ async function raceForNonce(attempts, signAndSend) {
 export class Client extends Connection {
   /** What names the chain and its rules; asked again when the node was away, since another may have taken its place. */
   #chain = null;
-  /** What the next signature adds to its tip. It is drawn ahead, so that a fee estimate includes it. */
-  #salt = drawSalt();
-  /** By this key, a node tells this client's extrinsics from the same bytes of another. */
+  /** Without a salt: what the next signature adds to its tip. It is drawn ahead, so that a fee estimate includes it. */
+  #addedTip = drawTip();
+  /** Without a salt: by this key, a node tells this client's extrinsics from the same bytes of another. */
   #senderKey = toHex(crypto.getRandomValues(new Uint8Array(16)));
-  /** The signed extrinsics that are sent with the key, and so replace no pending one. */
-  #keyed = new WeakSet();
+  /** The signed extrinsics that replace no pending one. */
+  #yielding = new WeakSet();
+  /** The signed extrinsics that have a salt. */
+  #salted = new WeakSet();
   /** The latest submission. The next waits for it, since it needs the next nonce. */
   #submitting = Promise.resolve();
 
@@ -69,7 +73,7 @@ export class Client extends Connection {
   /** Estimate the fee of a call, in units (a bigint). No signature is needed. */
   async estimateFee(address, name, args) {
     return raceForNonce(NONCE_ATTEMPTS, async () => {
-      const { unsigned } = await this.#prepare(address, name, args, 0, this.#salt);
+      const { unsigned } = await this.#prepare(address, name, args, 0, this.#addedTip);
       const { partialFee } = await this.call("payment_queryInfo", [finish(unsigned, NO_SIGNATURE).raw]);
       return BigInt(partialFee);
     });
@@ -77,13 +81,14 @@ export class Client extends Connection {
 
   /** Sign a call without submitting it: `sign(account, "balances.transfer", { to, amount })`. */
   async sign(account, name, args, { tip = 0 } = {}) {
-    const salt = this.#salt;
-    this.#salt = drawSalt();
-    const { unsigned, chain, block } = await this.#prepare(account.address, name, args, tip, salt);
+    const addedTip = this.#addedTip;
+    this.#addedTip = drawTip();
+    const { unsigned, chain, block, isSalted } = await this.#prepare(account.address, name, args, tip, addedTip);
     const signature = await account.sign(signingMessage(unsigned, chain));
     const signed = { ...finish(unsigned, signature), block, death: block + ERA_BLOCKS };
     // A tip of the caller's may be meant to replace a pending extrinsic.
-    if (!isDuty(name, args) && !Number(tip)) this.#keyed.add(signed);
+    if (!isDuty(name, args) && !Number(tip)) this.#yielding.add(signed);
+    if (isSalted) this.#salted.add(signed);
     return signed;
   }
 
@@ -94,7 +99,7 @@ export class Client extends Connection {
   async submit(account, name, args, options) {
     const attempt = async () => {
       const signed = await this.sign(account, name, args, options);
-      if (!isDuty(name, args)) this.#keyed.add(signed);
+      if (!isDuty(name, args)) this.#yielding.add(signed);
       await this.handIn(signed);
       return signed;
     };
@@ -114,7 +119,7 @@ export class Client extends Connection {
         return await this.#post(signed, () => (isUncertain = true));
       } catch (error) {
         if (!(error instanceof NodeDown)) {
-          // The same bytes from another program are a refusal, since their outcome is that program's.
+          // Without a salt, another program can send the same bytes. That is a refusal, since the outcome is its own.
           const isOwn = error.data?.isRepeat ?? error.code === ALREADY_IMPORTED;
           if (isOwn || isUncertain) return null;
           throw error;
@@ -130,8 +135,9 @@ export class Client extends Connection {
   }
 
   async #post(signed, onLost) {
-    const senderKey = this.#keyed.has(signed) ? [this.#senderKey] : [];
-    return this.callOnce("author_submitExtrinsic", [signed.raw, ...senderKey], onLost);
+    const keepPending = this.#salted.has(signed) ? [null, false] : [this.#senderKey];
+    const options = this.#yielding.has(signed) ? keepPending : [];
+    return this.callOnce("author_submitExtrinsic", [signed.raw, ...options], onLost);
   }
 
   /**
@@ -188,19 +194,24 @@ export class Client extends Connection {
     return this.call("payment_queryInfo", [raw, final]).then(() => false, isStale);
   }
 
-  async #prepare(address, name, args, ownTip, salt) {
-    const call = buildCall(name, args);
-    const tip = isDuty(name, args) ? ownTip : addToTip(ownTip, salt);
+  async #prepare(address, name, args, ownTip, addedTip) {
+    const plain = buildCall(name, args);
+    const unsaltedTip = addToTip(ownTip, isDuty(name, args) ? 0 : addedTip);
     this.#chain ??= Promise.all([this.call("chain_getBlockHash", [0]), this.call("state_getRuntimeVersion")]);
     const [genesis, version] = await this.#chain.catch((error) => {
       this.#chain = null;
       throw error;
     });
-    const [nonce, anchor] = await Promise.all([this.call("system_accountNextIndex", [address]), this.#lastingBlock()]);
+    const [nonce, anchor, isSalted] = await Promise.all([
+      this.call("system_accountNextIndex", [address]),
+      this.#lastingBlock(),
+      this.call("system_rules").then(takesSalt),
+    ]);
+    const [call, tip] = isSalted ? [addSalt(plain), ownTip] : [plain, unsaltedTip];
     const block = Number(anchor.number);
     const unsigned = { call, signer: address, nonce, era: eraFrom(block, ERA_BLOCKS), tip };
     const chain = { genesis_hash: genesis, era_hash: anchor.hash, spec_version: version.specVersion };
-    return { unsigned, chain, block };
+    return { unsigned, chain, block, isSalted };
   }
 
   /** What an era is born at: the last final block, which no fork lacks, unless finality stopped long ago. */

@@ -15,6 +15,8 @@ const named = (tag, fields) => ({
   })),
 });
 const CALL = named("Call", { pallet: "Text", name: "Text", arguments: "Bytes" });
+const SALTED = named("Salted", { salt: "Bytes", call: CALL });
+const SALT_BYTES = 16;
 const ERA = named("Era", { period: "U32", phase: "U32" });
 const SIGNED = { call: CALL, signer: "AccountId", nonce: "U63", era: ERA, tip: "U63" };
 const PAYLOAD = named("SigningPayload", { ...SIGNED, genesis_hash: "Hash", era_hash: "Hash", spec_version: "U32" });
@@ -25,6 +27,11 @@ export function buildCall(name, args) {
   if (!Object.hasOwn(CALLS, name)) throw new EncodingError(`unknown call ${name}`);
   const [pallet, call] = name.split(".");
   return { pallet, name: call, arguments: at(name, CALLS[name], args) };
+}
+
+/** A call in an envelope with random bytes, so that equal calls are different extrinsics. */
+export function addSalt(call, salt = crypto.getRandomValues(new Uint8Array(SALT_BYTES))) {
+  return { pallet: "system", name: "salted", arguments: encode(SALTED, { salt, call }) };
 }
 
 /** Whether a call, or the one that a proxy carries, can be operational or free. */

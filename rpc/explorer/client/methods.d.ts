@@ -34,13 +34,14 @@ export interface MethodTypes {
    */
   "author_rotateKeysWithOwner": { params: [owner: string] | { owner: string }; result: Rotated };
   /**
-   * Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. If
-   * several programs share an account, each should identify itself by a random `senderKey` of up to 32 bytes. With a
-   * `senderKey`, the extrinsic never replaces a pending extrinsic that has the same nonce. The node refuses a
-   * duplicate of an extrinsic that it has recently accepted. If both were sent with a `senderKey`, the error has the
-   * field `data.isRepeat`: true if your program sent the original, and false if another program did.
+   * Submit a signed, encoded extrinsic to the transaction pool, and return its hash. It is then only pending. It
+   * replaces a pending extrinsic that has the same nonce and a lower priority, unless `mayReplace` is false. The node
+   * refuses a duplicate of an extrinsic that it has recently accepted. If that is salted, the error has the field
+   * `data.isRepeat`, which is true. `senderKey` is for runtime 7, which takes no salt: up to 32 random bytes that
+   * identify a program. `data.isRepeat` then says whether the original came with the same key, and `mayReplace` is
+   * false.
    */
-  "author_submitExtrinsic": { params: [extrinsic: string, senderKey?: string | null] | { extrinsic: string; senderKey?: string | null }; result: string };
+  "author_submitExtrinsic": { params: [extrinsic: string, senderKey?: string | null, mayReplace?: boolean | null] | { extrinsic: string; senderKey?: string | null; mayReplace?: boolean | null }; result: string };
   /**
    * Dry-run a signed extrinsic in the next block, after its signer's pending extrinsics. Return its error or events,
    * and its fee. Nothing is stored or gossiped. A node that serves only safe methods spends at most 10 % of its time

@@ -116,7 +116,7 @@ export const CALLS = {
   "proxy.proxy": {"name": "Record", "tag": "Proxied", "fields": [{"name": "real", "type": {"name": "AccountId"}}, {"name": "call", "type": {"name": "Record", "tag": "Call", "fields": [{"name": "pallet", "type": {"name": "Text"}}, {"name": "name", "type": {"name": "Text"}}, {"name": "arguments", "type": {"name": "Bytes"}}]}}]},
 };
 
-/** The calls that can be operational or free. They must work without a free balance, so they get no random tip. */
+/** The calls that can be operational or free. They are urgent, so they may replace a pending call. */
 export const DUTIES = {
   "staking.report_presence": true,
   "blobs.report_missing": true,

@@ -73,6 +73,7 @@ class ForkingNode:
 
     def batch(self, calls: list[tuple[str, list[Any]]]) -> list[Any]:
         fixed = {"system_accountNextIndex": 3, "state_getRuntimeVersion": {"specVersion": system.SPEC_VERSION}}
+        fixed["system_rules"] = {"version": system.RULES_VERSION, "upgrades": []}
         return [fixed[method] if method in fixed else self.call(method, *params) for method, params in calls]
 
 

@@ -19,10 +19,12 @@ from solvent.extrinsics import salt
 from solvent.extrinsics.sending import send_and_wait
 from solvent.following import wait_until_final
 from solvent.keys import ProxySeed
+from solvent.rpc.views.render import render_call
 from solvent.runtime.block import decode_extrinsic
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, proxy, system, tasks
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.salt import is_salted
 from tests.support.front import in_front_of
 from tests.support.network import running_network
 from tests.support.node import running_node
@@ -62,10 +64,9 @@ def interrupt(monkeypatch: pytest.MonkeyPatch, client: Client, method: str, riva
 
 
 @pytest.mark.parametrize("is_included", [False, True])
-def test_one_node_tells_apart_senders_that_drew_the_same_tip(
+def test_equal_calls_with_one_nonce_are_two_payments(
     client: Client, direct: Client, monkeypatch: pytest.MonkeyPatch, is_included: bool
 ) -> None:
-    monkeypatch.setattr(salt.Salt, "add_to", lambda *_: 5)
     before, rivals = funds(direct), []
     submit = direct.submit_and_wait if is_included else direct.submit
     interrupt(monkeypatch, client, SUBMIT, lambda: rivals.append(submit(ALICE, "balances", PAYMENT)))
@@ -73,16 +74,57 @@ def test_one_node_tells_apart_senders_that_drew_the_same_tip(
     assert funds(direct) == before + 2 * PAYMENT.amount
 
 
+def test_of_two_equal_free_calls_only_the_one_that_ran_succeeds(
+    client: Client, direct: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    key = public_key(derive_seed("//Revoked"))
+    assert direct.submit_and_wait(ALICE, "proxy", proxy.AddProxy(key, "worker", TOKEN)).ok
+    revocation, post, rivals = proxy.RemoveProxy(key), client._outbox._post, []
+
+    def lose_to_rival(*_: object, **__: object) -> None:  # as if the rival's went to another node
+        monkeypatch.setattr(client._outbox, "_post", post)
+        rivals.append(direct.submit_and_wait(ALICE, "proxy", revocation))
+
+    monkeypatch.setattr(client._outbox, "_post", lose_to_rival)
+    assert not client.submit_and_wait(ALICE, "proxy", revocation).ok
+    assert [(rival.ok, rival.fee) for rival in rivals] == [(True, 0)]
+
+
+def test_the_first_call_of_a_chain_has_a_salt_and_no_tip_and_is_shown_without_the_salt(tmp_path: Path) -> None:
+    with running_node(tmp_path, seal_seconds=3600.0) as (_, client):
+        submitted = client.submit(ALICE, "balances", PAYMENT)
+        assert client.wait(submitted).ok
+    assert is_salted(decode_extrinsic(submitted.raw).call)
+    shown = render_call(submitted.raw)
+    assert (shown["pallet"], shown["call"], shown["tip"]) == ("balances", "transfer", "0")
+
+
+@pytest.mark.usefixtures("sealed_only")
+def test_on_runtime_7_a_node_tells_apart_senders_that_drew_the_same_tip(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(salt.Salt, "added_tip", 5)
+    with running_node(tmp_path, seal_seconds=3600.0) as (_, direct), Client(direct.url) as client:
+        before, rivals = funds(direct), []
+        interrupt(monkeypatch, client, SUBMIT, lambda: rivals.append(direct.submit(ALICE, "balances", PAYMENT)))
+        assert client.submit_and_wait(ALICE, "balances", PAYMENT).ok
+        assert funds(direct) == before + 2 * PAYMENT.amount
+        assert not is_salted(decode_extrinsic(rivals[0].raw).call)
+
+
 def test_a_higher_tip_does_not_displace_a_pending_call(tmp_path: Path) -> None:
     with running_node(tmp_path, seal_seconds=3600.0) as (_, client):
-        client._signer.prepare = lambda *_: (1, client.head(), client.head())  # behind a gap, so it stays pending
+        client.submit_and_wait(ALICE, "system", REMARK)
+        client._signer.prepare = lambda *_: (2, client.head(), client.head())  # behind a gap, so it stays pending
         pending = client.submit(ALICE, "balances", PAYMENT)
         rival = "0x" + client._signer.sign(ALICE, "system", REMARK, TOKEN).raw.hex()
-        with pytest.raises(SubmissionRefused, match="another pending extrinsic has nonce 1"):
+        with pytest.raises(SubmissionRefused, match="another pending extrinsic has nonce 2"):
             client.call(SUBMIT, rival, "0x01")
+        with pytest.raises(SubmissionRefused, match="another pending extrinsic has nonce 2"):
+            client.submit(ALICE, "system", REMARK, TOKEN)
         assert client.call("author_pendingExtrinsics") == ["0x" + pending.raw.hex()]
         client.call(SUBMIT, rival)
-        assert client.call("author_pendingExtrinsics") == [rival], "without a key, it replaces as in Substrate"
+        assert client.call("author_pendingExtrinsics") == [rival], "by default, it replaces as in Substrate"
         with pytest.raises(RpcFailed, match="senderKey: expected 1 to 32 bytes"):
             client.call(SUBMIT, rival, "0x" + "00" * 33)
 
@@ -107,10 +149,10 @@ def test_a_request_that_a_proxy_repeats_after_its_block_pays_once(
 ) -> None:
     post, before = client._outbox._post, funds(direct)
 
-    def post_twice(submitted: Any, with_key: bool) -> None:
-        post(submitted, with_key)
+    def post_twice(submitted: Any, may_replace: bool) -> None:
+        post(submitted, may_replace)
         direct.wait(submitted)
-        post(submitted, with_key)
+        post(submitted, may_replace)
 
     monkeypatch.setattr(client._outbox, "_post", post_twice)
     assert client.submit_and_wait(ALICE, "balances", PAYMENT).ok
@@ -140,10 +182,10 @@ def test_a_fee_is_estimated_although_another_program_uses_the_nonce(
 
 
 def test_a_forked_process_draws_its_own_salt(monkeypatch: pytest.MonkeyPatch) -> None:
-    inherited, call = salt.Salt(), salt.Call("system", "remark", b"")
-    tip, key = inherited.add_to(0, call), inherited.sender_key
+    inherited = salt.Salt()
+    value, key = inherited.value, inherited.sender_key
     monkeypatch.setattr(salt.os, "getpid", lambda: 0)
-    assert inherited.add_to(0, call) != tip
+    assert inherited.value != value
     assert inherited.sender_key != key
 
 
