@@ -38,9 +38,9 @@ class Risk:
         amount = show_amount(self.total.amount, "up")
         total = f"the proxy's cap of {amount}" if self.is_capped else f"the account's whole balance, now {amount}"
         if self.stakes is None:
-            return f"an outage or a bug can cost at most {total} ({self.total.remedy})"
+            return f"a bug or a week's outage can cost at most {total} ({self.total.remedy})"
         stakes = f"{show_amount(self.stakes.amount, 'up')} of stakes at once ({self.stakes.remedy})"
-        return f"an outage or a bug can cost up to {stakes}, and in all at most {total} ({self.total.remedy})"
+        return f"a bug or a week's outage can cost up to {stakes}, and in all at most {total} ({self.total.remedy})"
 
     def document(self) -> dict[str, str | bool | None]:
         """Return the risk as JSON, with amounts in units."""

@@ -102,7 +102,7 @@ def test_a_proxy_loses_nearly_its_cap_and_is_then_drawn_for_no_more() -> None:
         market.submit(ATTACKER, plan_with_stake(market, BOND // 10))
         assert not market.play(lambda: workers.WORKERS.get(market.state, (account(SOLVER), "solver")).jobs, 30)
         loss = before - market.wealth(SOLVER)
-    assert risk.describe().startswith("an outage or a bug can cost at most the proxy's cap of 2,000 SOLV (")
+    assert risk.describe().startswith("a bug or a week's outage can cost at most the proxy's cap of 2,000 SOLV (")
     assert 0.95 * risk.total.amount < loss <= risk.total.amount
 
 

@@ -1781,7 +1781,8 @@ export interface Seat { holder: string; signed: boolean }
  * the task has one. `firstStep` is a position in the task's schedule. In a tolerant task, `magnitude` is the size of
  * the segment's update, as the solver claims it. If every verifier must audit the segment, `required` gives the
  * reason: - `largest`: it has one of the largest updates. - `standstill`: it precedes a segment whose update is zero.
- * - `refuted`: a verifier reported on it or called it correct, and that claim was refuted.
+ * - `failed`: a verifier called it false, and was replaced. - `refuted`: a verifier reported on it or called it
+ * correct, and lost a dispute about that.
  */
 export interface Segment { segment: number; firstStep: number; steps: number; start: string | null; end: string; magnitude: number | string | null; required: string | null; passedBy: Array<string>; failedBy: Array<string> }
 

@@ -105,7 +105,7 @@ class Options(Record):
 
     value: U63 = 0
     """What the submitter loses if the proof is refuted, such as the tasks that have started from it. The solver's stake
-    grows to cover it, and a slashed solver pays it (`accounting.slash_worker`). It comes from that stake alone, so a
+    grows to cover it, and a refuted solver pays it (`accounting.slash_worker`). It comes from that stake alone, so a
     solver and a submitter that collude only lose."""
     full_audit: bool = False
     """Whether every segment is replayed (`proofs.shares`)."""

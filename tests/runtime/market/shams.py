@@ -32,9 +32,11 @@ def with_matmul(side: int) -> Program:
 class ShamMarket(PalletMarket):
     """One solver and one verifier, whose calls the test sends. There are no holders. Mutable."""
 
-    def __init__(self, version: int = system.RULES_VERSION, **market: int) -> None:
+    def __init__(self, version: int = system.RULES_VERSION, week: int = 1_801, **market: int) -> None:
+        """The ``week`` is short, so that a silent party soon loses, and is not the preset's, so that it stays."""
         people = dict.fromkeys((SOLVER, VERIFIER, SUBMITTER, STRANGER, BANK), 10 * BOND)
-        super().__init__(Rules.of(version), "mainnet", people, parameters={"blobs": {"receipts": 0}, "market": market})
+        parameters = {"blobs": {"receipts": 0}, "market": market, "disputes": {"clock_blocks": week}}
+        super().__init__(Rules.of(version), "mainnet", people, parameters=parameters)
         self._salts = count()
         self.register(SOLVER, workers.SOLVER, BOND)
         self.register(VERIFIER, workers.VERIFIER, BOND)

@@ -62,9 +62,12 @@ class TimeoutDisputeMarket(Market):
         return who, disputes.Commit(self.task, disputes.commitment_of(self.task, segment, SALT, account(who)))
 
     def require_fair_shares(self) -> None:
-        """Every proof that was voided in this block paid its winners by the rule."""
+        """Every proof that was voided in this block paid its winners by the rule: nothing for silence alone."""
         for event in self.events(proofs.ProofVoided):
-            assert event.share == compute_winner_share(self.record.estimate.solver_lock, len(event.challengers))
+            keys = (key for key in proofs.LOSSES.keys(self.state) if key.loser == event.solver)
+            loss = proofs.LOSSES.get(self.state, max(keys, key=lambda key: key.attempt))
+            share = compute_winner_share(self.record.estimate.solver_lock, len(event.challengers))
+            assert event.share == (share if loss.refuted else 0)
 
 
 @pytest.mark.extended

@@ -42,10 +42,16 @@ def name_parameters(group: str) -> SimpleNamespace:
 def table() -> Iterator[str]:
     """The rows of docs/design/incentives.md, which name the parameter behind each deadline and fine."""
     names: Any = SimpleNamespace(**{group: name_parameters(group) for group in ("market", "blobs", "disputes")})
+    fields = [(group, field) for group in vars(names) for field in vars(getattr(names, group))]
+    times = {number: f"`{group}.{field}`" for number, (group, field) in enumerate(fields)} | {10**6: "a week"}
+    numbered: Any = SimpleNamespace(block=MAINNET.block, **{group: SimpleNamespace() for group in vars(names)})
+    for number, (group, field) in enumerate(fields):
+        setattr(getattr(numbered, group), field, number)
+    numbered.disputes.clock_blocks = 10**6
     yield "| who | must | within | or loses |"
     yield "|---|---|---|---|"
     for one in (*DUTIES, *DEFENCES):
-        parameter = str(one.blocks(names))
+        parameter = times[one.blocks(numbered)]
         time = ", plus time for ".join(filter(None, (parameter, one.besides)))
         lost = one.parts(names.market) if isinstance(one, tasks.Duty) else one.stake
         yield f"| {one.who} | {one.deed} | {time} | {'its fee' if lost == PARTS else lost} |"

@@ -1,4 +1,4 @@
-"""A party's other tasks add a bounded time to its deadlines in a dispute, and that is enough for an honest one."""
+"""A party's other tasks add no time to its deadlines in a dispute. Its week is enough for them."""
 
 from __future__ import annotations
 
@@ -11,17 +11,14 @@ from solvent.bench.market.harness.tasks import TRAINING
 from solvent.runtime.codec import replace
 from solvent.runtime.dispute.moves import Phase
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import disputes, proofs, workers
+from solvent.runtime.pallets import disputes, workers
 from solvent.runtime.pallets.disputes.clocks import replay_blocks
 from solvent.runtime.pallets.disputes.storage import REPLAYS, TASK_REPLAYS
 from solvent.runtime.pallets.tasks import storage
 from tests.ml.dispute.odd_programs import dot
 from tests.runtime.market.shams import (
-    BOND,
-    MADE_UP,
     SEGMENTS,
     SOLVER,
-    STRANGER,
     VERIFIER,
     ShamMarket,
     with_matmul,
@@ -79,28 +76,6 @@ def test_the_upgrade_shortens_a_deadline_that_another_task_has_postponed(waits_f
         market.check()
 
 
-def test_a_challenger_without_a_job_in_the_task_gets_no_time_for_its_other_jobs() -> None:
-    with ShamMarket(verifier_search_blocks=10) as market:
-        task = market.prove(with_matmul(2**12))
-        market.send(VERIFIER, workers.SetAsk(workers.VERIFIER, 1, 0))
-        market.run(lambda: proofs.AUDITS.get(market.state, task).phase == "window")
-        market.send(STRANGER, disputes.Commit(task, disputes.commitment_of(task, 1, MADE_UP, account(STRANGER))))
-        market.run(lambda: proofs.AUDITS.get(market.state, task).phase == "hearing")
-        market.run(lambda: market.clock >= proofs.AUDITS.get(market.state, task).window)
-        market.send(STRANGER, disputes.Reveal(0, 1, MADE_UP))
-        one_replay = time_for_replays(market, 0)
-
-        market.send(SOLVER, workers.SetAsk(workers.SOLVER, 1, 0))
-        market.register(STRANGER, workers.SOLVER, BOND)
-        market.send(VERIFIER, workers.SetAsk(workers.VERIFIER, 1, 64))
-        for _ in range(3):
-            market.assign()
-        assert len(workers.require_worker(market.state, account(STRANGER), workers.SOLVER).jobs) == 3
-        market.post_root(0)
-        assert one_replay > 100
-        assert time_for_replays(market, 0) == one_replay
-
-
 def test_a_defender_that_holds_back_its_reveal_uses_up_none_of_the_challengers_time() -> None:
     with ShamMarket() as market:
         task = market.prove(HUGE)
@@ -125,7 +100,7 @@ def finish_with_shared_machine(queues: list[list[int]]) -> list[list[int]]:
 def test_a_solver_of_the_minimum_speed_meets_all_deadlines_of_simultaneous_disputes_in_many_tasks(seed: int) -> None:
     chance = random.Random(seed)
     sides = [chance.randrange(6_000, 14_000) for _ in range(chance.randint(4, 8))]
-    with ShamMarket() as market:
+    with ShamMarket(week=168 * 1_800) as market:
         task_ids = [market.prove(with_matmul(side)) for side in sides]
         numbers = [dispute_all_segments(market, task) for task in task_ids]
         speed = disputes.parameters(market.state).gas_per_block
@@ -134,7 +109,6 @@ def test_a_solver_of_the_minimum_speed_meets_all_deadlines_of_simultaneous_dispu
         for task_numbers, task_finished in zip(numbers, finished, strict=True):
             for number, blocks in zip(task_numbers, task_finished, strict=True):
                 assert market.clock + blocks < market.dispute(number).deadline
-        assert min(replays) * len(replays) > disputes.parameters(market.state).clock_blocks / 2
 
 
 def slow_tolerant_market() -> Tolerant:

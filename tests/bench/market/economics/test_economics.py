@@ -7,7 +7,7 @@ import json
 import pytest
 
 import solvent.bench.market.economics.safety_margins
-from solvent.bench.market.economics.best_response import drawn_share
+from solvent.bench.market.economics.best_response import Market, drawn_share
 from solvent.bench.market.economics.incentives import Beliefs, TaskKind, cheating_gain, count_chances, sampling_chance
 from solvent.bench.market.economics.modes import sustainable_jackpots
 from solvent.bench.market.economics.safety_margins import judge, settle
@@ -67,6 +67,16 @@ def test_a_simulated_market_converges_to_honesty_and_is_reproducible() -> None:
     assert first.rounds == again.rounds
     assert (first.cheated, first.stamped < 0.2) == (0.0, True)
     assert judge(first)["cheating loses"][0]
+
+
+@pytest.mark.extended
+def test_an_honest_market_stays_honest_if_caught_workers_fall_silent() -> None:
+    market = Market.open(TaskKind(LIVE_MARKET), 7)
+    for number in range(1000):
+        market.play(number)
+    market.job = TaskKind(LIVE_MARKET, silent=True)
+    results = [market.play(number) for number in range(1000, 1500)]
+    assert not any(result.cheated or result.stamped for result in results)
 
 
 def test_sybil_identities_win_no_more_draws() -> None:
