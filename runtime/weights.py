@@ -83,6 +83,7 @@ CALLS = {
     "disputes.play": 2_700_000,
     "disputes.play.group": 2_400_000,
     "disputes.reject_state": 5_100_000,
+    "disputes.release_model": 4_600_000,
     "disputes.reveal": 6_100_000,
     "disputes.stale": 76_000,
     "disputes.timeout": 2_200_000,

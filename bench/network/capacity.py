@@ -19,7 +19,7 @@ from typing import Any
 
 from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.rules import VALIDATOR_STAKE, VALIDATORS, Rules, build_call
-from solvent.bench.market.harness.tasks import PRICE, TaskTerms, build_order, build_task
+from solvent.bench.market.harness.tasks import PRICE, SHAPE, TaskTerms, build_order, build_task
 from solvent.bench.network.transfers import Node, import_all, open_node
 from solvent.bench.report import Progress, Report, Table, percentile, silent
 from solvent.chain.author import BlockBuilder
@@ -27,8 +27,9 @@ from solvent.node.keystore import SeedSigner
 from solvent.runtime import registry
 from solvent.runtime.block import IMMORTAL, BeaconOutput, Slot, sign_extrinsic
 from solvent.runtime.codec import Record, encode
+from solvent.runtime.commitments import state_tree
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import blobs, proofs, system, tasks, workers
+from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks, workers
 from solvent.runtime.parameters import MAINNET, TOKEN
 from solvent.runtime.releases.versions import describe_version, newest_version
 from solvent.runtime.state import State
@@ -46,7 +47,9 @@ BUDGET_MS = MAINNET.block.slot_milliseconds / 4
 
 @cache
 def _checkpoints() -> tuple[bytes, ...]:
-    return tuple(hash_tagged(b"solvent:bench", encode(number)) for number in range(TERMS.segments + 1))
+    """Return made-up state roots. The last is that of a model whose only tensor has the root `SECRET`."""
+    made_up = (hash_tagged(b"solvent:bench", encode(number)) for number in range(TERMS.segments))
+    return (*made_up, state_tree([("w", "f32", SHAPE, SECRET)]).root)
 
 
 class LoadedChain:
@@ -99,6 +102,8 @@ def answers(event: Record) -> Iterator[tuple[bytes, Record]]:
         yield event.solver, tasks.Accept(event.task)
     elif isinstance(event, tasks.Accepted):
         yield event.solver, proofs.RegisterProof(event.task, _checkpoints(), (), SECRET)
+    elif isinstance(event, proofs.ProofRegistered):
+        yield event.solver, disputes.PlaceState(event.task, event.checkpoints, (SECRET,))
     elif isinstance(event, proofs.VerifierDrawn):
         bound = (SECRET, event.verifier, event.task)
         commitments = (proofs.draw_commitment(*bound), proofs.forcing_commitment(*bound))

@@ -47,7 +47,7 @@ class NothingToSteal(SolventError):
 
 
 class Withholding(SolverStrategy):
-    """Trains correctly, but shares no checkpoint and ignores demands."""
+    """Trains correctly and delivers the model, but shares no other checkpoint and ignores demands."""
 
     shares = delivers = False
 

@@ -15,6 +15,7 @@ from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.commitments import tensor_root
+from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.vm.job import Job
 
@@ -26,6 +27,8 @@ class SolverStrategy:
     """Whether it uploads its checkpoints."""
     delivers = True
     """Whether it answers demands for checkpoints."""
+    delivers_model = True
+    """Whether it delivers its model, without which no verifier is drawn."""
 
     def prepare(self, session: Session, task_inputs: TaskInputs) -> None:
         """Run before training, which then resumes from the last checkpoint on disk, whatever wrote it."""
@@ -87,6 +90,9 @@ class DeviantSolver(Solver):
             super()._share_start(task_inputs)
 
     def _deliver(self, task_id: bytes, task: Task) -> bool:
+        kept = self.session.chain.read(tasks.KEPT_MODELS, task_id)
+        if kept is not None and kept.status == tasks.ModelStatus.AWAITED:
+            return self.strategy.delivers_model and self._deliver_to(super()._blobs_for(task_id), task_id, task)
         return self.strategy.delivers and super()._deliver(task_id, task)
 
 

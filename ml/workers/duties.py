@@ -46,8 +46,8 @@ class Duty(NamedTuple):
 # --- solver
 
 
-def list_solver_duties(task: Task) -> list[Duty]:
-    """Return what the chain asks of a task's solver."""
+def list_solver_duties(task: Task, owes_model: bool = False) -> list[Duty]:
+    """Return what the chain asks of a task's solver, which ``owes_model`` until others have signed for it."""
     status = task.status
     if status == TaskStatus.ASSIGNED:
         return [Duty("accept", task.deadline, status=status)]
@@ -58,7 +58,7 @@ def list_solver_duties(task: Task) -> list[Duty]:
         return [Duty("answer reports", task.deadline, status=status)]
     if status == TaskStatus.DISPUTED:
         return [Duty("deliver states", URGENT, job=b"deliver"), Duty("defend", URGENT, status=status)]
-    return []
+    return [Duty("deliver states", URGENT, job=b"deliver")] if owes_model else []
 
 
 def list_storage_duties(task: Task, lacks_states: bool, is_published: bool) -> list[Duty]:

@@ -1,8 +1,8 @@
 """The solver: accepts tasks, trains them, registers the proof, and defends it until it is paid.
 
-``assigned -> accept -> train, with checkpoints on disk -> upload -> register -> defend``. Each turn looks at the chain
-and does what is due, so it does not matter where an earlier run of the same worker ended. Checkpoints that are
-not in its folder are restored (`solvent.ml.workers.audit.lost_states`).
+``assigned -> accept -> train, with checkpoints on disk -> upload -> register -> deliver the model -> defend``. Each
+turn looks at the chain and does what is due, so it does not matter where an earlier run of the same worker ended.
+Checkpoints that are not in its folder are restored (`solvent.ml.workers.audit.lost_states`).
 """
 
 from __future__ import annotations
@@ -145,7 +145,8 @@ class Solver(HasStrategy):
         self.session.metrics.compute_deadlines[entry.id] = task.deadline if task.status == TRAINING else 0
         if task.status != ASSIGNED and task.status in LIVE:
             self._admit(entry.id, task)
-        yield from list_solver_duties(task)
+        kept = self.session.chain.read(tasks.KEPT_MODELS, entry.id) if task.status == PROVED else None
+        yield from list_solver_duties(task, owes_model=kept is not None and kept.status == tasks.ModelStatus.AWAITED)
         if task.status in CHECKED:
             lacks_states = bool(self._store_of(entry.id, task).list_missing())
             can_lose_blobs = isinstance(self.session.chain, CachingClient)  # only a real node can
@@ -485,8 +486,11 @@ class Solver(HasStrategy):
         return do_first([partial(self._once_restored, play), partial(self._answer_reports, task_id, task)])
 
     def _deliver(self, task_id: bytes, task: Task) -> bool:
+        return self._deliver_to(self._blobs_for(task_id), task_id, task)
+
+    def _deliver_to(self, shared: Blobs, task_id: bytes, task: Task) -> bool:
         uploads = self._deliveries.setdefault(task_id, {})
-        place = partial(deliver, self.session, self._blobs_for(task_id), task_id, task, self._store_of(task_id, task))
+        place = partial(deliver, self.session, shared, task_id, task, self._store_of(task_id, task))
         return self._once_restored(partial(place, uploads))
 
     def _restore(self, task_id: bytes, task: Task) -> bool:

@@ -37,6 +37,8 @@ def price_as_of(
     :raises DispatchError: if the chain would refuse the submission.
     """
     validate, carried = as_of(rules, tasks.validate_submission), tasks.carried_bytes(network.block)
+    if rules >= tasks.MODELS_SINCE:
+        return validate(*submission, network.market, rules, 5 * MAX_NODES, carried, options, network.blobs)
     if options == NO_OPTIONS:
         return validate(*submission, network.market, rules, carried=carried)
     if rules < OPTIONS_SINCE:

@@ -48,7 +48,7 @@ from solvent.runtime.executive import (
 )
 from solvent.runtime.genesis import build_genesis, parse_genesis
 from solvent.runtime.pallet import Context, Pallet
-from solvent.runtime.pallets import balances, system
+from solvent.runtime.pallets import balances, disputes, proofs, system, tasks
 from solvent.runtime.state import Map, State
 from tests.support.untouched import assert_only_fee_and_nonce_changed
 
@@ -76,6 +76,9 @@ class TestChain:
     __test__ = False
     is_defective = False
     """Whether a test has put a mistake into the runtime itself; elsewhere one that is contained fails the test."""
+    places_models = False
+    """Whether a proof waits for its model's placement. Nobody has the tensors of made-up roots, so by default the
+    submitter releases the model in the block of a proof that `author` signs."""
 
     def __init__(
         self, balances: dict[str, int] | None = None, parameters: dict[str, dict[str, Any]] | None = None
@@ -87,6 +90,7 @@ class TestChain:
             config["balances"][crypto.to_ss58(account(suri))] = str(units)
         self.configure(config)
         self.backend = SortedBackend()
+        self._suris = {account(suri): suri for suri in ("//Alice", "//Bob", *(balances or ()))}
         self._well_formed: dict[bytes, bytes] = {}
         self.nodes: dict[bytes, bytes] = {}
         state = build_genesis(config)
@@ -181,7 +185,23 @@ class TestChain:
             nonces[suri] = used + 1
             apply_extrinsic(ctx, self.sign(suri, args, nonce=used))
         assert ctx.programs == checked, "a call had a program checked that its `load` does not count"
-        return list(self.finish_block(ctx)[first:])
+        if not self.places_models:
+            self.release_models(ctx, [extrinsic[1] for extrinsic in extrinsics if isinstance(extrinsic, tuple)])
+        return list(self.finish_block(ctx)[first : first + len(extrinsics)])
+
+    def release_models(self, ctx: Context, calls: list[Record]) -> None:
+        """Add the submitters' releases for the proofs that ``calls`` have registered in this block."""
+        for call in calls:
+            if isinstance(call, proofs.RegisterProof) and tasks.awaits_model(ctx.state, call.task):
+                submitter, proof = (
+                    tasks.require_task(ctx.state, call.task).submitter,
+                    proofs.PROOFS.get(ctx.state, call.task),
+                )
+                assert proof is not None
+                release = disputes.ReleaseModel(call.task, proof.checkpoints[-1])
+                apply_extrinsic(
+                    ctx, self.sign(self._suris[submitter], release, nonce=system.nonce(ctx.state, submitter))
+                )
 
     def submit(self, suri: str, args: Record) -> Receipt:
         """A block with one extrinsic, which must succeed."""

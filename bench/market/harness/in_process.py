@@ -8,6 +8,7 @@ from typing import Generic, TypeVar, cast
 from solvent.bench.market.harness.accounts import secret_key_of
 from solvent.bench.market.harness.connection import InstantConnection
 from solvent.bench.market.harness.market import Market
+from solvent.bench.market.harness.receipts import list_due_receipts
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TinyTask, build_order
 from solvent.client import Client
@@ -39,6 +40,12 @@ class InProcessMarket(Market, Generic[C]):
 
     def pass_block(self) -> None:
         self.chain.skip(1)
+
+    def _sign_for_models(self) -> bool:
+        due = list(list_due_receipts(self.chain))
+        for secret_key, receipt in due:
+            self.chain.submit(secret_key, "blobs", receipt)
+        return bool(due)
 
     def submit(self, tiny: TinyTask, uploaded: Tensors | None = None) -> bytes:
         """Put a task on the market as `SUBMITTER`, with the state that it starts from; return its id."""

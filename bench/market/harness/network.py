@@ -12,6 +12,7 @@ restart as after a power cut.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
@@ -20,9 +21,11 @@ from typing import Any
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.market import BALANCE, InlineJobs, Market
 from solvent.bench.market.harness.node_connection import NodeConnection
+from solvent.bench.market.harness.receipts import list_due_receipts
 from solvent.bench.market.harness.rules import check_invariants
 from solvent.chain.consensus import slots
 from solvent.chain.ledger import open_ledger
+from solvent.client import SubmissionRefused
 from solvent.ml.workers.service.jobs import FIRST_PAUSE, LONGEST_PAUSE, Jobs, Work
 from solvent.ml.workers.service.session import Worker
 from solvent.ml.workers.telemetry.event_log import EventLog, format_error
@@ -141,6 +144,13 @@ class NetworkMarket(SimulatedWorld, Market):
         while ledger.head == head:
             self.run_until(self.now + TICK)
             self._watch()
+
+    def _sign_for_models(self) -> bool:
+        connection = NodeConnection(self, self.machines[0])
+        for secret_key, receipt in list_due_receipts(connection):
+            with suppress(SubmissionRefused):  # it is in the pool already
+                connection.submit(secret_key, "blobs", receipt)
+        return False
 
     def _turn(self, worker: Worker) -> bool:
         try:

@@ -74,6 +74,8 @@ class Conduct:
     """Whether it serves the last one."""
     delivers: bool = True
     """Whether it answers demands for them."""
+    delivers_model: bool = True
+    """Whether it places its model after the proof."""
     verifier: VerifierStrategy | None = None
     whistleblower: WhistleblowerStrategy | None = None
     signs_blindly: bool = False
@@ -96,7 +98,7 @@ class Conduct:
 
     def strategy(self, role: str) -> object:
         """Return what replaces the strategy of a worker in this role, or None."""
-        deviates = self.false_segments or not (self.trains and self.delivers)
+        deviates = self.false_segments or not (self.trains and self.delivers and self.delivers_model)
         return {
             SOLVER: Skipping(self) if deviates else self.solver,
             VERIFIER: self.verifier,
@@ -118,6 +120,7 @@ class Skipping(ExactKernels):
 
     def __init__(self, conduct: Conduct) -> None:
         self.delivers, self._conduct = conduct.delivers, conduct
+        self.delivers_model = conduct.delivers_model
         self._forger = Forger(self._checkpoints)
 
     def _checkpoints(self, session: Session, task_inputs: TaskInputs) -> Iterator[Tensors]:

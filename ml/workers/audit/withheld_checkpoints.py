@@ -137,12 +137,13 @@ def fetch_placed(
         return None
     key = disputes.DemandKey(task_id, segment)
     sealed: disputes.Sealed | None = session.chain.read(disputes.SEALED, demand.placement)
-    # A private state is placed whole. A node that said otherwise could make it seem forged, and have it published.
-    frozen = read_frozen(session.chain, task_id, layout) if sealed is None else []
+    frozen = read_frozen(session.chain, task_id, layout, is_final=segment == len(proof.checkpoints))
+    if sealed is not None and segment < len(proof.checkpoints):  # a private task's other states are placed whole
+        frozen = []
     placed_layout = omit_tensors(layout, frozen)
     seconds = _allow_seconds(placed_layout) if _can_appeal(session, demand.placement) else math.inf
     with limit_downloads(seconds):
-        placed = _fetch_placed(session, demand, placed_layout, key, sealed)
+        placed = _fetch_placed(session, demand, layout, placed_layout, key, sealed)
     _require_registered(placed, frozen, layout, proof, segment)
     if not frozen:
         return placed
@@ -220,13 +221,22 @@ def _status(session: Session, demand: disputes.Demand) -> str:
 
 
 def _fetch_placed(
-    session: Session, demand: disputes.Demand, layout: Layout, key: disputes.DemandKey, sealed: disputes.Sealed | None
+    session: Session,
+    demand: disputes.Demand,
+    layout: Layout,
+    placed_layout: Layout,
+    key: disputes.DemandKey,
+    sealed: disputes.Sealed | None,
 ) -> Tensors:
     items = session.chain.read(blobs.ITEMS, demand.placement) or ()
     secret_key = b"" if sealed is None else find_holders_secret(find_keys(session, key.task), sealed.public)
     state: Tensors = {}
-    tensors = zip(items, sorted(layout.items()), strict=True)
-    for index, (item, (name, (dtype, shape))) in enumerate(tensors):
+    # The keys of an encrypted tensor go by its number in the whole state, and challenges by its index in the placement.
+    numbered = [(number, name) for number, name in enumerate(sorted(layout)) if name in placed_layout]
+    if len(items) != len(numbered):
+        raise StateMissing(key.segment, f"the node lists {len(items)} placed tensors, not {len(numbered)}")
+    for index, (item, (number, name)) in enumerate(zip(items, numbered, strict=True)):
+        dtype, shape = layout[name]
         try:
             data = session.chain.get_blob(item.root, max_bytes=item.size)
         except (BlobFailed, BadAnswer) as error:
@@ -234,14 +244,21 @@ def _fetch_placed(
         if sealed is not None:
             size = tensor_bytes(dtype, shape)
             try:
-                data = _unseal(secret_key, key, demand.placement, index, data, size, sealed.tensors[index])
+                data = _unseal(secret_key, key, demand.placement, number, data, size, sealed.tensors[number])
             except StateForged:  # its evidence publishes keystream, so an honest state must not get it
                 require_proven(session.chain, disputes.SEALED, demand.placement, lambda final: final == sealed)
                 require_proven(session.chain, blobs.ITEMS, demand.placement, lambda final: final == items)
+                if len(numbered) < len(layout):
+                    require_proven(session.chain, tasks.MODELS, key.task, partial(_places, [n for n, _ in numbered]))
                 _require_own_placement(key, demand)
                 raise
         state[name] = np.frombuffer(data, DTYPES[dtype]).reshape(shape).copy()
     return state
+
+
+def _places(numbers: Sequence[int], model: tasks.Model) -> bool:
+    """Return whether a model's placement has just the tensors with these numbers."""
+    return list(numbers) == [number for number, root in enumerate(model.frozen) if not root]
 
 
 def _unseal(
@@ -475,10 +492,18 @@ def _place(
     step = checkpoint_steps(spec)[key.segment - 1]
     root = store.roots()[step]
     state = store.load(step, root)
-    answer = _hand_over(session, shared, key, demand, root, state)
-    if not demand.answered:
+    is_final = key.segment == tasks.segment_count(spec)
+    placed_layout = read_placed_layout(session.chain, key.task, layout_of(state), is_final)
+    answer = _hand_over(session, shared, key, demand, root, state, placed_layout)
+    if demand.answered:
+        return
+    try:
         session.call("disputes", answer)
-        session.log.event("state_placed", task=key.task.hex(), segment=key.segment, tensors=len(state))
+    except (CallFailed, SubmissionRefused):
+        if session.chain.read(disputes.DEMANDS, key) is None:  # the submitter has its copy, and has released the model
+            return
+        raise
+    session.log.event("state_placed", task=key.task.hex(), segment=key.segment, tensors=len(state))
 
 
 def _require_own_placement(key: disputes.DemandKey, demand: disputes.Demand) -> None:
@@ -499,13 +524,13 @@ def _hand_over(
     demand: disputes.Demand,
     state_root: bytes,
     state: Tensors,
+    placed_layout: Layout,
 ) -> disputes.PlaceState | disputes.PlaceSealed:
-    """Upload a state's tensors to the node, and return the answer for the chain."""
+    """Upload the tensors of a state that are placed to the node, and return the answer for the chain."""
     names = sorted(state)
     roots = list_roots(state)
     keys = find_keys(session, key.task)
     if not keys:
-        placed_layout = read_placed_layout(session.chain, key.task, layout_of(state))
         for name, root in zip(names, roots, strict=True):
             if name in placed_layout:
                 shared.put_blob(tensor_content(state[name]), session.secret_key, root)
@@ -519,6 +544,10 @@ def _hand_over(
     if answered is not None:
         require_proven(session.chain, disputes.SEALED, placement, lambda final: final == answered)
     secret_key = derive_holders_secret(keys) if answered is None else find_holders_secret(keys, answered.public)
-    sealed = (seal_tensor(secret_key, placement, item, tensor_content(state[name])) for item, name in enumerate(names))
-    stored = tuple(plain.put_blob(tensor, session.secret_key) for tensor in sealed)
+    stored = tuple(
+        plain.put_blob(seal_tensor(secret_key, placement, item, tensor_content(state[name])), session.secret_key)
+        if name in placed_layout
+        else bytes(32)
+        for item, name in enumerate(names)
+    )
     return disputes.PlaceSealed(key.task, key.segment, roots, stored, public_key(secret_key))

@@ -12,10 +12,11 @@ from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.pallets import tasks
 
 
-def read_frozen(chain: Reader, task_id: bytes, layout: Layout) -> list[Elsewhere]:
-    """Return the tensors of a state with this ``layout`` that no demand places. Each is a blob of the task's start."""
-    roots: tuple[bytes, ...] | None = chain.read(tasks.FROZEN, task_id)
-    if roots is None:
+def read_frozen(chain: Reader, task_id: bytes, layout: Layout, is_final: bool = False) -> list[Elsewhere]:
+    """Return the tensors that are not placed of a state with this ``layout``. Each is a tensor of the task's start."""
+    model: tasks.Model | None = chain.read(tasks.MODELS, task_id) if is_final else None
+    roots: tuple[bytes, ...] | None = chain.read(tasks.FROZEN, task_id) if model is None else model.frozen
+    if not roots:
         return []
     if len(roots) != len(layout):
         raise BadAnswer(f"the node lists {len(roots)} tensors of a state that has {len(layout)}; use another node")
@@ -26,9 +27,9 @@ def read_frozen(chain: Reader, task_id: bytes, layout: Layout) -> list[Elsewhere
     ]
 
 
-def read_placed_layout(chain: Reader, task_id: bytes, layout: Layout) -> Layout:
+def read_placed_layout(chain: Reader, task_id: bytes, layout: Layout, is_final: bool = False) -> Layout:
     """Return the part of a state's ``layout`` that a demand places."""
-    return omit_tensors(layout, read_frozen(chain, task_id, layout))
+    return omit_tensors(layout, read_frozen(chain, task_id, layout, is_final))
 
 
 def omit_tensors(layout: Layout, tensors: Sequence[Elsewhere]) -> Layout:

@@ -48,8 +48,8 @@ any           (deleted)  `release`, which pays the seats that signed unless the 
 from solvent.runtime.pallets.blobs.challenges import ChallengeChunk, PostChunk, challenge_reason
 from solvent.runtime.pallets.blobs.holders import LeaveHolder, RegisterHolder
 from solvent.runtime.pallets.blobs.placements import (
-    SignReceipt, charge_defaulter, compute_pot, compute_time, fits_placement, is_on, open_placement, open_state,
-    pot_for, release, release_all, require_holders, require_size, status, transfer_time, weigh_holders,
+    ON_DECIDED, SignReceipt, charge_defaulter, compute_pot, compute_time, fits_placement, is_on, open_placement,
+    open_state, pot_for, release, release_all, require_holders, require_size, status, transfer_time, weigh_holders,
 )
 from solvent.runtime.pallets.blobs.storage import (
     CHALLENGES, COMMITTEES, FAILED, FALLBACKS, HOLDER_REASON, HOLDERS, ITEMS, LOST, PALLET, PLACED, PLACEMENTS, ROSTER,

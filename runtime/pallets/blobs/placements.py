@@ -5,7 +5,7 @@ A parameter ``name`` is a placement's id. Its *pot* is the committee's pay, and 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from solvent.runtime.blob_parameters import BlobParameters
 from solvent.runtime.codec import AccountId, Hash, Record, encode, replace
@@ -70,6 +70,8 @@ RELEASED_AT_ONCE = 4
 """How many placements one step of `release_all` releases."""
 ITEMS_PER_BLOCK = 4
 """Blobs that a committee fetches in a block however small they are: each takes some round trips."""
+ON_DECIDED: list[Callable[[Context, bytes], None]] = []
+"""Callbacks that get the id of a placement that has just become placed or failed."""
 
 
 class SignReceipt(Record):
@@ -271,6 +273,13 @@ def sign_receipt(ctx: Context, origin: AccountId, args: SignReceipt) -> None:
         changed = replace(changed, status=PLACED)
         ctx.deposit(Placed(placement=args.placement))
     PLACEMENTS.put(ctx.state, args.placement, changed)
+    if changed.status != placement.status:
+        _announce(ctx, args.placement)
+
+
+def _announce(ctx: Context, placement_id: bytes) -> None:
+    for on_decided in ON_DECIDED:
+        on_decided(ctx, placement_id)
 
 
 def count_receipts(placement: Placement) -> int:
@@ -387,6 +396,7 @@ def _end_committee(ctx: Context, placement_id: bytes, placement: Placement) -> N
         ctx.deposit(PlacementFailed(placement=placement_id, receipts=count_receipts(changed)))
         _close(ctx, placement_id, replace(changed, pay=0))
         PLACEMENTS.put(ctx.state, placement_id, replace(changed, status=FAILED, seats=(), pot=0))
+        _announce(ctx, placement_id)
     elif FALLBACKS.contains(ctx.state, placement_id):
         ctx.consume(weigh_validators(ctx.state))
         _ask_validators(ctx, placement_id, changed)

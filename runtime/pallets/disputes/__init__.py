@@ -26,6 +26,7 @@ item                                      holds
 `DEMANDS`, `APPEALS`, `DEMANDS_SINCE`     demands for states
 `SEALED`                                  what a demanded state of a private task must decrypt to
 `TIMEOUTS`, `REVELATIONS`, `DEMAND_DUES`  the deadlines of moves, commitments and demands
+`DELIVERING`, `MODEL_DUES`                models that a committee is fetching, and all models' deadlines
 `REPLAYS`, `OLD`                          data that migrations take over
 ========================================  ============================================================
 
@@ -39,6 +40,7 @@ call                           sender                    purpose
 `reveal`                       challenger                open that dispute, in the hearing after the window
 `play`                         either party              make a move
 `demand_state`                 anybody but the solvers   demand the state that a segment starts from
+`release_model`                the submitter             declare that nobody has to keep its model
 `place_state`, `place_sealed`  solver                    answer a demand, in a public or a private task
 `reject_state`                 reader of a private task  prove that an encrypted state is wrong
 =============================  ========================  ==================================================
@@ -92,6 +94,7 @@ module                         subject
 =============================  =======================================================================
 `clocks`, `fees`               each party's time, and who pays for moves and answers
 `demands`, `encrypted_states`  withheld states, and those of private tasks
+`models`                       placing, keeping and releasing the model of every proof
 `open_disputes`                the linked list of a task's open disputes
 `pruning`, `migration`         removing old records, and taking over the disputes of runtime version 5
 =============================  =======================================================================
@@ -106,6 +109,7 @@ from solvent.runtime.pallets.disputes.pruning import forget_disputes
 from solvent.runtime.pallets.disputes.demands import (
     DemandState, PlaceState, allows_demands, compute_delivery_price, demand_reason, process_demands,
 )
+from solvent.runtime.pallets.disputes.models import ReleaseModel, delivery_blocks, is_model, process_models
 from solvent.runtime.pallets.disputes.open_disputes import walk
 from solvent.runtime.pallets.disputes.migration import reschedule_disputes
 from solvent.runtime.pallets.disputes.opening import (

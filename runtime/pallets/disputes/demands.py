@@ -32,7 +32,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from solvent.runtime.blob_parameters import NO_AVAILABILITY
-from solvent.runtime.codec import U32, AccountId, Hash, Record, encode, replace
+from solvent.runtime.codec import U32, AccountId, Hash, Record, replace
 from solvent.runtime.commitments import state_tree, tensor_bytes
 from solvent.runtime.encrypted_tensors import sealed_tensor_bytes
 from solvent.runtime.market_parameters import PARTS, parts_of
@@ -49,6 +49,7 @@ from solvent.runtime.pallets import (
     workers,
 )
 from solvent.runtime.pallets.disputes.fees import ROOT_BYTES, compute_receipt_fees
+from solvent.runtime.pallets.disputes.models import adopt_placement, is_model, place_model
 from solvent.runtime.pallets.disputes.opening import compute_bond, is_at_stake, weigh_segment
 from solvent.runtime.pallets.disputes.pruning import prune_demand, schedule_pruning
 from solvent.runtime.pallets.disputes.storage import (
@@ -68,6 +69,7 @@ from solvent.runtime.pallets.disputes.storage import (
     StateDemanded,
     StateWithheld,
     WrongState,
+    placement_name,
 )
 from solvent.runtime.pallets.proofs.board import is_doomed
 from solvent.runtime.pallets.proofs.demands import compute_queue_wait
@@ -81,7 +83,6 @@ from solvent.runtime.pallets.workers.bonds import can_owe, owe, spendable_at_wor
 from solvent.runtime.pallets.workers.consent import has_declared
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.state import State
-from solvent.runtime.trees import hash_tagged
 from solvent.runtime.weights import CALLS
 
 BEACON_BLOCKS = 64
@@ -122,11 +123,6 @@ class PlaceState(Record):
     """The segment that starts from the state."""
     tensors: tuple[Hash, ...]
     """The roots of the state's tensors, sorted by name."""
-
-
-def placement_name(key: DemandKey, attempt: int, number: int) -> bytes:
-    """Return the id of a state's placement, which differs each time that the state is demanded."""
-    return hash_tagged(b"solvent:demanded", encode((key.task, key.segment, attempt, number)))
 
 
 def demand_reason(placement: bytes) -> bytes:
@@ -210,7 +206,7 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     stored = DEMANDS.get(ctx.state, key)
     earlier = stored if stored is not None and stored.attempt == task.attempt else None
     tensors = state_items(ctx, task.spec, None, groups.is_private(ctx.state, args.task))
-    items = _omit_frozen(ctx.state, args.task, tensors)
+    items = _omit_frozen(ctx.state, key, tensors)
     blobs.require_size(ctx.state, items)
     committee_blocks = _committee_blocks(ctx.state, items)
 
@@ -355,13 +351,16 @@ def answer(
     demand = DEMANDS.get(ctx.state, key)
     if demand is None or demand.attempt != task.attempt or demand.answered or not demand.open:
         raise NotDemanded(f"nobody waits for the state before segment {key.segment}")
-    items = _omit_frozen(ctx.state, key.task, state_items(ctx, task.spec, tensors))
+    items = _omit_frozen(ctx.state, key, state_items(ctx, task.spec, tensors))
     if _state_root(ctx, task.spec, tensors) != proof.checkpoints[key.segment - 1]:
         raise WrongState(f"these tensors are not those of the checkpoint before segment {key.segment}")
     _require_unchanged(ctx.state, key, tensors)
     if public:
-        items = state_items(ctx, task.spec, sealed, is_sealed=True)
+        items = _omit_frozen(ctx.state, key, state_items(ctx, task.spec, sealed, is_sealed=True))
         SEALED.put(ctx.state, demand.placement, Sealed(tensors=tuple(tensors), public=public))
+    if is_model(ctx.state, key.task, demand.placement):
+        place_model(ctx, key, demand, items)
+        return
     payer = _hold_committee_pay(ctx, task, key, demand, blobs.compute_pot(ctx.state, items))
     to_holders = payer is not None and blobs.is_on(ctx.state) and not APPEALS.contains(ctx.state, demand.placement)
     APPEALS.delete(ctx.state, demand.placement)
@@ -371,17 +370,17 @@ def answer(
     DEMAND_DUES.schedule(ctx.state, ctx.clock + POLL_BLOCKS, DemandDue(key=key, placement=demand.placement))
 
 
-def _omit_frozen(state: State, task_id: bytes, tensors: tuple[blobs.Item, ...]) -> tuple[blobs.Item, ...]:
+def _omit_frozen(state: State, key: DemandKey, tensors: tuple[blobs.Item, ...]) -> tuple[blobs.Item, ...]:
     """Return those of a state's tensors that a demand places."""
-    frozen = tasks.FROZEN.get(state, task_id)
-    if frozen is None:
+    frozen = tasks.list_frozen_roots(state, key.task, key.segment)
+    if not frozen:
         return tensors
     return tuple(tensor for tensor, frozen_root in zip(tensors, frozen, strict=True) if not frozen_root)
 
 
 def _require_unchanged(state: State, key: DemandKey, roots: Sequence[bytes]) -> None:
     """Raise `WrongState` unless each tensor that is not placed is the start's. Nobody could get any other."""
-    for index, frozen_root in enumerate(tasks.FROZEN.get(state, key.task) or ()):
+    for index, frozen_root in enumerate(tasks.list_frozen_roots(state, key.task, key.segment)):
         if frozen_root and roots[index] != frozen_root:
             raise WrongState(
                 f"tensor {index} is frozen with root {frozen_root.hex()}, and the checkpoint before segment "
@@ -466,6 +465,7 @@ def _deliver(ctx: Context, key: DemandKey, demand: Demand) -> None:
     charge_parts = PARTS if _is_for_model(task, key.segment, demand.demander) else DELIVERY_CHARGE
     _close_demand(ctx, key, demand, charge_parts, fetching)
     proofs.keep_window_open(ctx, key.task, ctx.clock + fetching if fetching else 0)
+    adopt_placement(ctx, key, demand.placement)
     proofs.on_state_delivered(ctx, key.task, key.segment, demand.demander)
     ctx.deposit(StateDelivered(task=key.task, segment=key.segment, placement=demand.placement))
 
@@ -547,7 +547,7 @@ def check_demands(state: State) -> None:
     for key, demand in DEMANDS.items(state):
         if not demand.open and balances.held(state, demand.demander, demand_reason(demand.placement)):
             raise InvariantBroken(f"{demand} is over and holds a bond")
-        if demand.open and (key, demand.placement) not in scheduled:
+        if demand.open and (key, demand.placement) not in scheduled and not is_model(state, key.task, demand.placement):
             raise InvariantBroken(f"nobody waits for {demand}")
     demanded = {demand.placement for _, demand in DEMANDS.items(state)}
     if any(placement not in demanded for placement in SEALED.keys(state)):

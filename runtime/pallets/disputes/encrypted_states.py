@@ -102,8 +102,11 @@ def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
     if demand is None or sealed is None or demand.attempt != task.attempt:
         raise NotDemanded(f"holders have no sealed state before segment {args.segment}")
     items = blobs.ITEMS.get(ctx.state, demand.placement) or ()
-    if args.item >= len(items):
-        raise WrongPart(f"tensor {args.item}; {len(items)} are placed")
+    frozen = tasks.list_frozen_roots(ctx.state, args.task, args.segment)
+    placed = [index for index in range(len(sealed.tensors)) if not (frozen and frozen[index])]
+    if not items or args.item not in placed:
+        raise WrongPart(f"tensor {args.item} is not among the {len(items)} that are placed")
+    item = items[placed.index(args.item)]
     size = _tensor_size(ctx, task.spec, args.item)
     if args.part >= sum(part_counts(size)):
         raise WrongPart(f"part {args.part}; the sealed tensor has {sum(part_counts(size))}")
@@ -112,7 +115,7 @@ def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
     if len(args.parts) != len(indices):
         raise WrongPart(f"{len(args.parts)} parts; {len(indices)} show whether part {args.part} is right")
     plaintexts = [
-        _decrypt_part(sealed.public, part_input(demand.placement, args.item, index), items[args.item], index, part)
+        _decrypt_part(sealed.public, part_input(demand.placement, args.item, index), item, index, part)
         for index, part in zip(indices, args.parts, strict=True)
     ]
     expected_hash = child_hash(size, args.part, plaintexts[1]) if parent is not None else sealed.tensors[args.item]

@@ -6,6 +6,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.disputes.clocks import prune_replays
+from solvent.runtime.pallets.disputes.models import is_model
 from solvent.runtime.pallets.disputes.storage import (
     BEFORE_ANY,
     DEMAND_DUES,
@@ -74,7 +75,8 @@ def prune_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
     if ctx.clock < tasks.kept_until(demand.deadline):
         return
     task = tasks.TASKS.get(ctx.state, key.task)
-    if task is None or task.status in tasks.OVER or task.attempt != demand.attempt:
+    is_over = task is None or task.status in tasks.OVER or task.attempt != demand.attempt
+    if is_over and not is_model(ctx.state, key.task, demand.placement):
         DEMANDS.delete(ctx.state, key)
         SEALED.delete(ctx.state, demand.placement)
     else:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-from solvent.runtime.codec import U32, U63, AccountId, Hash, Record
+from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, encode
 from solvent.runtime.deadlines import DeadlineQueue
 from solvent.runtime.dispute.moves import InvalidMove
 from solvent.runtime.dispute.parameters import DisputeParameters
@@ -13,6 +13,7 @@ from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Pallet
 from solvent.runtime.pallets import system
 from solvent.runtime.state import Map, State
+from solvent.runtime.trees import hash_tagged
 
 PALLET = Pallet("disputes")
 
@@ -510,6 +511,11 @@ def parameters(state: State) -> DisputeParameters:
 def commitment_reason(number: int) -> bytes:
     """Return the hold reason of a commitment's bond."""
     return b"commit:" + number.to_bytes(8, "big")
+
+
+def placement_name(key: DemandKey, attempt: int, number: int) -> bytes:
+    """Return the id of a state's placement, which differs each time that the state is demanded."""
+    return hash_tagged(b"solvent:demanded", encode((key.task, key.segment, attempt, number)))
 
 
 def bond_reason(number: int) -> bytes:

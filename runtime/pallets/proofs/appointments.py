@@ -109,6 +109,8 @@ def process_appointments(ctx: Context) -> None:
         board = AUDITS.get(ctx.state, appointment.task)
         if board is None or not _is_current(ctx, appointment, board):
             continue
+        if appointment.status == SEARCHING and tasks.awaits_model(ctx.state, appointment.task):
+            continue  # the model's delivery starts the search again
         beacon_block = _beacon_block(appointment, board)
         if beacon_block is not None and ctx.clock < system.beacon_due(ctx.state, beacon_block):
             APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, beacon_block), appointment)

@@ -63,6 +63,10 @@ BETTORS: list[Callable[[State, bytes, Board, int], list[bytes]]] = []
 """Callbacks that list the accounts with an unrevealed bet on an audit's witness. The jackpot pallet registers one."""
 IS_DOUBTED: list[Callable[[State, bytes, Board, int], bool]] = []
 """Callbacks that return whether an audit's witness has undecided bets. The jackpot pallet registers one."""
+ON_REGISTERED: list[Callable[[Context, bytes], None]] = []
+"""Callbacks for a new proof. The disputes pallet registers one, which demands the model."""
+ON_CLOSED: list[Callable[[Context, bytes, bool], None]] = []
+"""Callbacks for a proof that ends, and whether it has settled. The disputes pallet registers one, for the model."""
 
 LIVE_STATUSES = (PROVED, AUDITING, DISPUTED)
 """The statuses of a task whose proof is registered, and neither settled nor void."""
@@ -318,6 +322,8 @@ def close(ctx: Context, name: bytes, board: Board, phase: str, completed: bool =
     ended = replace(board, phase=phase, disputes=0, commitments=0, contested=0)
     AUDITS.put(ctx.state, name, ended)
     schedule_jackpot_check(ctx, name, ended, ctx.clock)
+    for on_closed in ON_CLOSED:
+        on_closed(ctx, name, completed)
     return ended
 
 

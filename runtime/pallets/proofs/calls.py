@@ -8,6 +8,7 @@ from solvent.runtime.pallets import groups, system, tasks, workers
 from solvent.runtime.pallets.proofs.appointments import compute_jackpot
 from solvent.runtime.pallets.proofs.board import (
     LIVE_STATUSES,
+    ON_REGISTERED,
     advance,
     awaits_verifier,
     is_doomed,
@@ -128,7 +129,7 @@ def _registration_weight(args: RegisterProof) -> int:
 
 @PALLET.call(weight=_registration_weight, operational=tasks.awaits_solver(TRAINING))
 def register(ctx: Context, origin: AccountId, args: RegisterProof) -> None:
-    """Register the proof-of-learning. Verifiers are drawn only after this."""
+    """Register the proof-of-learning. Verifiers are drawn once others have signed for its model."""
     task = tasks.require_task(ctx.state, args.task)
     tasks.require_status(task, TRAINING)
     tasks.require_solver(task, origin)
@@ -176,6 +177,11 @@ def register(ctx: Context, origin: AccountId, args: RegisterProof) -> None:
         required=required,
     )
     start_search(ctx, args.task, board)
+    for on_registered in ON_REGISTERED:
+        on_registered(ctx, args.task)
+
+
+tasks.HAS_PROOF.append(PROOFS.contains)
 
 
 @PALLET.call(weight=CALLS["proofs.accept_audit"], operational=owes(DRAWN))
@@ -310,7 +316,8 @@ def check(state: State) -> None:
             is_late = 0 < audit.deadline <= now and not is_behind and audit.status not in (ACCEPTED, SEALED)
             if is_unscheduled or is_late:
                 raise InvariantBroken(f"audit {index} of task {task_id.hex()} is {audit.status} past its deadline")
-        if board.phase == SEARCHING and (task_id, board.attempt, board.since, SEARCHING) not in scheduled:
+        is_searching = board.phase == SEARCHING and not tasks.awaits_model(state, task_id)
+        if is_searching and (task_id, board.attempt, board.since, SEARCHING) not in scheduled:
             raise InvariantBroken(f"nobody looks for the verifiers of task {task_id.hex()}")
         is_due = board.phase == HEARING or (is_doomed(state, task_id, task) and not awaits_verifier(board))
         if is_due and is_quiet(board) and (task_id, board.attempt, 0, QUIET) not in scheduled:

@@ -55,7 +55,7 @@ from solvent.runtime.pallets.proofs.storage import (
 )
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.accounting import SlashSplit
-from solvent.runtime.pallets.tasks.duties import MISSED_MOVE
+from solvent.runtime.pallets.tasks.duties import MISSED_MOVE, TRAIN
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -131,6 +131,8 @@ def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board
         )
         LOSSES.put(ctx.state, key, replace(loss, share=split.share))
     else:
+        if tasks.is_model_withheld(ctx.state, key.task):
+            task, _ = tasks.fine_worker(ctx, task, key.loser, TRAIN.parts(workers.parameters(ctx.state)))
         # Without a slash, the escrow pays the pot.
         task = tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due_to_pot)
         split = SlashSplit(taken=0, share=0, repaid=0, to_treasury=0)

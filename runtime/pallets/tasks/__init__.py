@@ -14,7 +14,8 @@ Storage
 - The roots of the programs that are derived for a tolerant task: `AUDIT_PROGRAMS` and `DERIVED`.
 - `DRAWABLE`: the waiting tasks whose beacon is fixed.
 - Fixed at submission: `OPTIONS`, `REQUIREMENTS`, `REQUIRED_AT`, `STARTS`, `NEEDS`, `FOOTPRINTS`, `RESERVES`,
-  `FROZEN` and `TERMS`.
+  `FROZEN`, `MODELS` and `TERMS`.
+- `KEPT_MODELS`: the placement of each proof's model.
 - For clients and workers only: `NAMES`, `LOCATIONS`, `PROGRESS` and `CURVES`.
 - Queues: `LOOKS` and `RETRIES` of waiting tasks, `TURNS` of draws and deadlines, `SILENCE_CHECKS` of solvers, and
   `ENDED` of tasks to prune.
@@ -58,7 +59,7 @@ Two limits end a task that would otherwise wait again. It has *failed* once ``ma
 
 Other modules
 -------------
-- What a task is: `spec`, `programs`, `start_states`, `frozen`, `size_limits`, `tolerance`.
+- What a task is: `spec`, `programs`, `start_states`, `frozen`, `models`, `size_limits`, `tolerance`.
 - What it costs: `pricing`, `minimum_prices`, `window`, `speed`, `terms`.
 - What its workers lock, and what that deters: `stakes`, `reserves`, `assurance`.
 - Who can be drawn: `eligibility`, `candidates`, `pool`, `footprints`, `required_version`.
@@ -74,8 +75,8 @@ from solvent.runtime.pallets.tasks.assignment import (
 )
 from solvent.runtime.pallets.tasks.assurance import FULL, SAMPLED, Assurance, assurance_of, describe_assurance
 from solvent.runtime.pallets.tasks.calls import (
-    Accept, Cancel, Decline, Heartbeat, PlaceData, Submit, SubmitCounted, awaits_solver, count_distinct, most_distinct,
-    require_solver, validate_submission, weigh_submission,
+    HAS_PROOF, Accept, Cancel, Decline, Heartbeat, PlaceData, Submit, SubmitCounted, awaits_solver, count_distinct,
+    most_distinct, require_solver, validate_submission, weigh_submission,
 )
 from solvent.runtime.pallets.tasks.candidates import Candidates
 from solvent.runtime.pallets.tasks.private import SubmitFor, may_audit_own
@@ -121,6 +122,10 @@ from solvent.runtime.pallets.tasks.options import (
     SubmitWithFrozen, SubmitWithOptions, SubmitWithRequirements, weigh_options,
 )
 from solvent.runtime.pallets.tasks.frozen import FROZEN_SINCE
+from solvent.runtime.pallets.tasks.models import (
+    KEPT_MODELS, MODELS, MODELS_SINCE, KeptModel, Model, ModelStatus, awaits_model, is_model_withheld,
+    list_frozen_roots, model_bytes, price_model,
+)
 from solvent.runtime.pallets.tasks.eligibility import Reason
 from solvent.runtime.pallets.tasks.pool import Exclusion, Pool, PoolEstimate
 from solvent.runtime.pallets.tasks.storage import (

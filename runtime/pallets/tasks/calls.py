@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from solvent.runtime.blob_parameters import BlobParameters
 from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, decode, replace
 from solvent.runtime.errors import CodecError, ProgramError
 from solvent.runtime.market_parameters import PARTS, MarketParameters, parts_of
@@ -22,6 +23,7 @@ from solvent.runtime.pallets.tasks.lifecycle import (
     require_task,
     seek_profile,
 )
+from solvent.runtime.pallets.tasks.models import price_model, store_model
 from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate, scalar_bytes
 from solvent.runtime.pallets.tasks.programs import (
     check_bytes,
@@ -97,6 +99,8 @@ from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES, MAX_NODES
 from solvent.runtime.weights import CALLS
 
 MAXIMUM_SPEC_BYTES = 64 * 1024
+HAS_PROOF: list[Callable[[State, bytes], bool]] = []
+"""Callbacks that return whether a proof was ever registered for a task. The proofs pallet registers one."""
 
 
 class Submit(Record):
@@ -214,7 +218,7 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
     market = network.market
     carried = carried_bytes(network.block)
     spec, priced = validate_submission(
-        args.spec, args.program, args.init_program, market, version, distinct, carried, options
+        args.spec, args.program, args.init_program, market, version, distinct, carried, options, network.blobs
     )
 
     task_id = compute_task_id(spec)
@@ -246,6 +250,7 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
     use_programs(ctx.state, task_id, spec)
     store_terms(ctx.state, task_id)
     store_version_and_footprint(ctx.state, spec, program, init, derived)
+    store_model(ctx.state, spec, program, init)
 
     ctx.deposit(
         Submitted(
@@ -364,13 +369,16 @@ def heartbeat(ctx: Context, origin: AccountId, args: Heartbeat) -> None:
 
 @PALLET.call(weight=CALLS["tasks.cancel"], load=lambda state, args: weigh_draw_check(state, args.task))
 def cancel(ctx: Context, origin: AccountId, args: Cancel) -> None:
-    """Cancel a task, and refund its escrow less the listing fee. It fails while a verifier profiles the task or once a
-    solver trains it. An assigned solver is paid what a missed proof would cost it, or a submitter could resubmit until
-    an accomplice is drawn."""
+    """Cancel a task, and refund its escrow less the listing fee. It fails while a verifier profiles the task or a
+    solver trains it, and once the task has had a proof. An assigned solver is paid what a missed proof would cost it,
+    or a submitter could resubmit until an accomplice is drawn."""
     task = require_task(ctx.state, args.task)
     if origin != task.submitter:
         raise NotTheSubmitter(f"task {args.task.hex()} was submitted by another account")
     require_status(task, PROFILING, POOLED, ASSIGNED)
+    # The submitter may have downloaded the model of a true proof that was voided because its solver was away.
+    if any(has_proof(ctx.state, args.task) for has_proof in HAS_PROOF):
+        raise WrongStatus("the task has had a proof, so it cannot be cancelled: another solver will train it")
     # Once a verifier is drawn, the profiles pallet keeps the deadline, and the task has none.
     if task.status == PROFILING and not task.deadline:
         raise WrongStatus("a verifier is profiling the task: cancel it when that is done")
@@ -400,13 +408,15 @@ def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it 
     distinct: int = 5 * MAX_NODES,
     carried: int = FETCHED_BYTES,
     options: Options = NO_OPTIONS,
+    storage: BlobParameters | None = None,
 ) -> tuple[TaskSpec, Estimate]:
     """Return the spec and the price of a submission. It reads no state, and the RPC's ``tasks_estimate`` uses it too.
 
     :param rules: the chain's runtime version.
     :param distinct: the most distinct nodes that the programs may have together. Each has at most `MAX_NODES`.
     :param carried: the bytes that workers transfer per block (`carried_bytes`). It affects deadlines, not prices.
-    :raises InvalidSpec: if the spec is malformed, out of bounds, or does not fit its programs.
+    :param storage: the limits and the price for keeping the model. Without them, the price leaves that out.
+    :raises InvalidSpec: if the spec is malformed, out of bounds or does not fit its programs, or the model is too big.
     :raises InvalidProgram: if a program is invalid, or there are too many distinct nodes.
     """
     try:
@@ -437,7 +447,9 @@ def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it 
             for data in derived:
                 distinct -= check_bytes(data, distinct).distinct_nodes
         require_feature(newest_feature(spec, program, init, derived, options), rules)
-        return spec, estimate(spec, program, init, market, audit_work(derived, market.noise_replays), carried, options)
+        work = audit_work(derived, market.noise_replays)
+        model_fee = 0 if storage is None else price_model(program, init, storage)
+        return spec, estimate(spec, program, init, market, work, carried, options, model_fee)
     except ProgramError as error:
         raise InvalidSpec(str(error)) from None
 

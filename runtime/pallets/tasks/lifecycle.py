@@ -19,6 +19,7 @@ from solvent.runtime.pallets.tasks.accounting import (
     pot_budget,
 )
 from solvent.runtime.pallets.tasks.duties import Duty
+from solvent.runtime.pallets.tasks.models import pay_keepers
 from solvent.runtime.pallets.tasks.pricing import carried_bytes, data_blocks
 from solvent.runtime.pallets.tasks.spec import compute_task_id
 from solvent.runtime.pallets.tasks.storage import (
@@ -249,6 +250,7 @@ def settle(
     jackpot_share = min(max(jackpot_share, due), jackpot_budget)
     task = pay(ctx, task, treasury.POT, PaymentRole.JACKPOT, min(jackpot_share, task.escrow))
 
+    task = pay_keepers(ctx, task)
     settled, refund = finish(ctx, replace(task, final_root=final_root), SETTLED)
     ctx.deposit(
         Settled(

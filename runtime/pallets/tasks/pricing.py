@@ -5,8 +5,9 @@ once for each job. The escrow covers the worst case, and whatever is not needed 
 
     escrow = solver_fee + verifiers * verifier_fee + profile_fee + treasury_fee + jackpot_fee + listing_fee
 
-A longer challenge window adds to that (`window`). In tolerant mode, the audit of a segment is an exact replay, the
-perturbed ones and their comparison, and every verifier has some required segments too (`proofs.draw`).
+Keeping the model adds to that (`models`), and so does a longer challenge window (`window`). In tolerant mode, the audit
+of a segment is an exact replay, the perturbed ones and their comparison, and every verifier has some required segments
+too (`proofs.draw`).
 """
 
 from __future__ import annotations
@@ -98,8 +99,8 @@ class Estimate(Record):
     listing_fee: U63
     """What the treasury keeps if the task is cancelled, expires, or fails by a solver's missed deadline."""
     escrow: U63
-    """The amount that is held from the submitter's balance. It covers all fees and, if the task asks for a longer
-    challenge window, the workers' pay for that time."""
+    """The amount that is held from the submitter's balance. It covers all fees, the storage of the model and, if the
+    task asks for a longer challenge window, the workers' pay for that time."""
     solver_lock: U63
     """The solver's stake."""
     verifier_lock: U63
@@ -267,7 +268,7 @@ def data_blocks(spec: TaskSpec, start: int, carried: int = FETCHED_BYTES) -> int
     return min((sum(field_bytes(spec)) + scalar_bytes(spec) + start) // carried, MAXIMUM_BLOCKS)
 
 
-def estimate(
+def estimate(  # noqa: PLR0913 - a task, and the network that it is for
     spec: TaskSpec,
     program: CheckedProgram,
     init: CheckedProgram | None,
@@ -275,11 +276,13 @@ def estimate(
     work: AuditWork = NO_EXTRA_WORK,
     carried: int = FETCHED_BYTES,
     options: Options = NO_OPTIONS,
+    model_fee: int = 0,
 ) -> Estimate:
     """Price a task whose spec and programs are validated.
 
     :param work: the extra work of a tolerant task's audits (`tolerance`).
     :param carried: the bytes that workers transfer per block (`carried_bytes`).
+    :param model_fee: the most that keeping its model costs (`models.price_model`).
     :raises SpecError: if an amount exceeds 63 bits, or the training deadline is too short.
     """
     program_gas = GasTree(gas_entries(program)).root
@@ -303,7 +306,7 @@ def estimate(
     # Only a sample of a full audit is rechecked, or the jackpot fee would cost several trainings.
     witnessed_gas = min(spec.audits, audited) * longest_segment_gas if options.full_audit else audit_gas
     jackpot_fee = spec.verifiers * parts_of(witnessed_gas * spec.price_limit, parameters.jackpot_share)
-    escrow = worker_fees + profile_fee + treasury_fee + jackpot_fee + parameters.listing_fee
+    escrow = worker_fees + profile_fee + treasury_fee + jackpot_fee + parameters.listing_fee + model_fee
     if gas == 0:
         raise SpecError("the programs compute nothing: there is nothing to pay for")
     if max(escrow, solver_lock, verifier_lock, work.noise, work.distance) > MAXIMUM_AMOUNT:

@@ -12,6 +12,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import groups, workers
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
+from solvent.runtime.pallets.tasks.models import KEPT_MODELS, MODELS
 from solvent.runtime.pallets.tasks.names import NAMES
 from solvent.runtime.pallets.tasks.programs import drop_program
 from solvent.runtime.pallets.tasks.reserves import RESERVES
@@ -102,7 +103,9 @@ def forget_tasks(ctx: Context) -> None:
     for item in ENDED.drain(ctx, market.deadlines_per_block, market.deadline_weight):
         ctx.consume(CALLS["tasks.deadline"])
         ended = TASKS.get(ctx.state, item.task)
-        if ended is not None and ended.turn == item.turn:
+        if (kept := KEPT_MODELS.get(ctx.state, item.task)) is not None:  # fetching a model takes its task's records
+            ENDED.schedule(ctx.state, max(kept.until, ctx.clock) + 1, item)
+        elif ended is not None and ended.turn == item.turn:
             ctx.consume(CALLS["disputes.stale"] * count_demands_to_check(ended))
             _prune(ctx.state, item.task, ended)
 
@@ -120,6 +123,7 @@ def _prune(state: State, task_id: bytes, task: Task) -> None:
     for per_task in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, REQUIREMENTS, REQUIRED_AT):
         per_task.delete(state, task_id)
     FROZEN.delete(state, task_id)
+    MODELS.delete(state, task_id)
     if task.status == SETTLED:
         # Slashes and their rewards stay, because whistleblowers estimate the rate of cheating from them.
         rewards = tuple(

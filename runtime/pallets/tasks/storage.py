@@ -81,13 +81,16 @@ class PaymentRole(StrEnum):
     """A winner's share of a verifier's slash."""
     AUDIT_REPAID = "audit_repaid"
     """The pay for the audit of a void proof, from the solver's slash."""
+    STORAGE = "storage"
+    """The pay of a holder or validator for keeping the model, from the escrow."""
 
 
 class Payment(Record):
     """One payment, fine or slash of a task.
 
-    The escrow pays the roles ``solver``, ``verifier``, ``treasury`` and ``listing``. A slash pays ``challenger``,
-    ``whistleblower`` and ``audit_repaid``. Either can pay ``jackpot`` (into the jackpot pool) and ``refund``.
+    The escrow pays the roles ``solver``, ``verifier``, ``storage``, ``treasury`` and ``listing``. A slash pays
+    ``challenger``, ``whistleblower`` and ``audit_repaid``. Either can pay ``jackpot`` (into the jackpot pool) and
+    ``refund``.
 
     ``listing`` is the fee that the treasury keeps of a task that ends early (`Estimate.listing_fee`). ``audit_repaid``
     is a verifier's pay for auditing a proof that was voided.

@@ -38,6 +38,8 @@ def demand(client: Client, serves: bool) -> bytes:
     named = ((name, kind.dtype, kind.shape, root) for (name, _, kind), root in zip(STATE, ROOTS, strict=True))
     checkpoints = (state_tree(named).root,) * tasks.segment_count(TINY.spec)
     send(client, SOLVER, proofs.RegisterProof(TASK, checkpoints, (), bytes(32)))
+    if client.read(tasks.KEPT_MODELS, TASK) is not None:
+        send(client, SUBMITTER, disputes.ReleaseModel(TASK, checkpoints[-1]))
     send(client, STRANGER, disputes.DemandState(TASK, 1, b""))
     for tensor in TENSORS if serves else ():
         client.put_blob(tensor, SOLVER)

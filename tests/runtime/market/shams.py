@@ -70,6 +70,8 @@ class ShamMarket(PalletMarket):
         """Submit a task, register a made-up proof, and let the verifier accept its audit of all segments."""
         task = self.assign(program)
         self.send(SOLVER, tasks.Accept(task), proofs.RegisterProof(task, (MADE_UP,) * (SEGMENTS + 1), (), MADE_UP))
+        if tasks.awaits_model(self.state, task):
+            self.send(SUBMITTER, disputes.ReleaseModel(task, MADE_UP))
         self.run(lambda: self.audit(task) is not None)
         commitment = proofs.draw_commitment(SECRET, account(VERIFIER), task)
         self.send(VERIFIER, proofs.AcceptAudit(task, commitment, MADE_UP))

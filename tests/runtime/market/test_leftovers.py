@@ -10,7 +10,7 @@ from solvent.runtime.pallets import disputes, magnitudes, profiles, proofs, repo
 from solvent.runtime.pallets.disputes.storage import REVELATIONS, StateDelivered
 from solvent.runtime.pallets.tasks import storage
 from tests.runtime.market import referee
-from tests.runtime.market.market import SUBMITTER, WHISTLEBLOWERS, Market
+from tests.runtime.market.market import WHISTLEBLOWERS, Market
 from tests.runtime.market.tolerant import SEGMENTS, Tolerant, tensor
 from tests.runtime.pallets.blobs.withholding_markets import OUTSIDER, WithholdingMarket
 from tests.runtime.pallets.profile_challenges import ANNA, BERT, SALT, challenge, reveal_call, to_hearing
@@ -85,8 +85,7 @@ def test_the_demands_of_a_pruned_task_do_not_count_when_it_is_submitted_again(mo
     with referee.registered():
         open_dispute(market, WHISTLEBLOWERS[0], 4)
         win(market, WHISTLEBLOWERS[0], 4)
-    market.submit(SUBMITTER, tasks.Cancel(market.task))
-    while tasks.TASKS.contains(market.state, market.task):
+    while tasks.TASKS.contains(market.state, market.task):  # no solver accepts it, so it ends and is pruned
         market.skip(1)
     first = market.record_of(1)
 

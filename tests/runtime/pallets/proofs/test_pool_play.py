@@ -146,7 +146,8 @@ def test_a_private_task_cannot_take_out_just_the_verifiers_that_come_before_an_a
         chain = market.chain.fork()
         chain.seed = seed
         false_proofs = (proofs.RegisterProof(task, (bytes(32),) * 11, (), bytes(32)) for task in (decoy, target))
-        assert all(sent.ok for sent in chain.step((CHEAT, proof) for proof in false_proofs))
+        releases = [(SUBMITTER, disputes.ReleaseModel(task, bytes(32))) for task in (decoy, target)]
+        assert all(sent.ok for sent in chain.step([*((CHEAT, proof) for proof in false_proofs), *releases]))
         for _ in range(system.beacon_due(chain.state, 0)):
             chain.step()
         victims: list[bytes] = []

@@ -66,7 +66,7 @@ def test_every_step_of_an_honest_task_has_its_status_and_its_event() -> None:
         == estimate.escrow
         == balances.held(market.state, account(SUBMITTER), tasks.escrow_reason(market.task))
     )
-    assert estimate.escrow - estimate.listing_fee == (
+    assert estimate.escrow - estimate.listing_fee - tasks.MODELS.get(market.state, market.task).fee == (
         estimate.solver_fee + 2 * estimate.verifier_fee + estimate.treasury_fee + estimate.jackpot_fee
     )
     market.skip(1)
