@@ -139,7 +139,7 @@ class WaitTimedOut(ClientError):
 
 
 class NotFinalized(WaitTimedOut):
-    """A change that decides who can read a private task was not finalized in time."""
+    """A result, or a change that decides who can read a private task, was not finalized in time."""
 
 
 class UnknownTask(ClientError):

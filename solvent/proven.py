@@ -1,4 +1,4 @@
-"""Reading what decides who gets a private task's keys or plaintext, without trusting the node.
+"""Reading results, and what decides who gets a private task's keys or plaintext, without trusting the node.
 
 On a voting network such a value comes from a finalized block, with a proof that leads to the genesis which
 `solvent.known_networks` expects. That genesis alone says whether the chain is a development chain, which is read as
@@ -17,10 +17,10 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import takewhile
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from solvent.client import NO_KEY, Client
 from solvent.connection.transport import split_urls
@@ -47,7 +47,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.merkle import verify_multiproof
 from solvent.runtime.pallets import system, tasks, timestamp
 from solvent.runtime.parameters import BlockParameters
-from solvent.runtime.state import Map
+from solvent.runtime.state import Map, Value
 from solvent.text_files import UnreadableFile
 
 FINALITY_SECONDS = 120.0
@@ -60,6 +60,8 @@ POLL_SECONDS = 1.0
 """The shortest time between two requests for the latest finalized block."""
 MAX_PROBES = 3
 """How many probes one client pays for to measure its clock. A node could ask for them without end."""
+
+T = TypeVar("T")
 
 _creating = threading.Lock()
 
@@ -101,6 +103,28 @@ def require_proven(chain: Reader, descriptor: Map[Any, Any], key: Any, holds: Ca
         )
 
 
+def read_confirmed(chain: Reader, read: Callable[[Reader], T], subject: str) -> T:
+    """Return what ``read`` finds in one finalized block, once the latest changes are final. Raises as `read_proven`.
+
+    The block may be of any age, as for `require_proven`.
+
+    :param subject: What is read, for a message.
+    """
+    claimed = read(chain)
+    prover = _find_prover(chain)
+    if prover is None:
+        return claimed
+    return prover.confirm(lambda head: read(prover.state_at(head)), lambda found: found == claimed, subject)
+
+
+def read_finalized(chain: Reader, read: Callable[[Reader], T], subject: str) -> T:
+    """Do as `read_confirmed`, without waiting for the latest changes."""
+    prover = _find_prover(chain)
+    if prover is None:
+        return read(chain)
+    return prover.confirm(lambda head: read(prover.state_at(head)), lambda _: True, subject)
+
+
 def measure_clock(chain: Reader, sender: Sender, secret_key: bytes) -> None:
     """Let `read_proven` recognize recent blocks although this machine's clock is ahead. Only then it costs a fee.
 
@@ -124,6 +148,12 @@ def read_task(chain: Reader, task_id: bytes) -> tasks.Task | None:
 def is_development_chain(chain: Reader) -> bool:
     """Return whether the expected genesis is that of a chain with one author. Raises `UnknownNetwork`."""
     return _find_prover(chain) is None
+
+
+def require_expected_network(chain: Reader) -> None:
+    """Raise `UnknownNetwork` if nothing could be proven here, since the node names another genesis than expected."""
+    if isinstance(chain, Client) and (doubt := _attach_prover(chain).doubt):
+        raise UnknownNetwork(doubt)
 
 
 def expect_development_chain(chain: Reader) -> None:
@@ -183,6 +213,20 @@ class _ClockReading(NamedTuple):
         return self.chain + max(time.time() - self.wall, time.monotonic() - self.monotonic)
 
 
+class _ProvenState:
+    """The state after a trusted block."""
+
+    def __init__(self, client: Client, head: Header) -> None:
+        self._client = client
+        self._head = head
+
+    def read(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY, at: bytes | None = None) -> Any:
+        """Read a storage item as `Client.read` does, and verify it. Raises `BadAnswer`."""
+        assert at is None, "only this block is trusted"
+        place = storage_key(descriptor, key)
+        return decode_entry(descriptor, _fetch_entries(self._client, self._head, {place})[place])
+
+
 class Prover:
     """Follows one client's finalized chain, from what this machine knows of it. Mutable; any thread may use it."""
 
@@ -216,7 +260,7 @@ class Prover:
         else:
             return ""
         doubt = f"the node at {self._client.active_url} names the genesis {hex_of_bytes(claimed)}, but {expected}"
-        logger.warning("Private tasks are restricted, because %s.", doubt)
+        logger.warning("This network is not trusted with results or private tasks, because %s.", doubt)
         return doubt
 
     @cached_property
@@ -299,30 +343,39 @@ class Prover:
         may_be_old: Callable[[Any], bool],
     ) -> list[Any]:
         """Return proven entries as soon as they are the awaited ones, or the node's present best block is final."""
+        read = partial(self._read_at, descriptor=descriptor, keys=keys, may_be_old=may_be_old)
+        return self.confirm(read, is_awaited, f"{descriptor.pallet}.{descriptor.name}")
+
+    def state_at(self, head: Header) -> Reader:
+        """Return a reader of the state after a trusted block."""
+        return _ProvenState(self._client, head)
+
+    def confirm(self, read: Callable[[Header], T], is_awaited: Callable[[T], bool], subject: str) -> T:
+        """Return what ``read`` finds at the latest finalized block, waiting as `prove` does."""
         best = self._client.header().number
         began = proven_at = time.monotonic()
         while True:
             try:
                 head = self._follow()
-                values = self._read_at(head, descriptor, keys, may_be_old)
+                found = read(head)
             except RateLimited:
                 raise
             except (BadAnswer, RpcFailed) as error:
                 if time.monotonic() >= proven_at + RETRY_SECONDS:
-                    raise self._explain(descriptor, error) from None
+                    raise self._explain(subject, error) from None
             else:
                 proven_at = time.monotonic()
-                if is_awaited(values) or head.number >= best:
-                    return values
+                if is_awaited(found) or head.number >= best:
+                    return found
                 if proven_at >= began + FINALITY_SECONDS:
                     raise NotFinalized(
-                        f"a change of {descriptor.pallet}.{descriptor.name} in block {best} or before was not "
+                        f"a change of {subject} in block {best} or before was not "
                         f"finalized within {FINALITY_SECONDS:g} seconds; try again, or use another node"
                     )
             time.sleep(POLL_SECONDS)
 
-    def _explain(self, descriptor: Map[Any, Any], error: SolventError) -> BadAnswer:
-        problem = f"private tasks need a proof of {descriptor.pallet}.{descriptor.name}, and there is none: {error}"
+    def _explain(self, subject: str, error: SolventError) -> BadAnswer:
+        problem = f"the node has no valid proof of {subject}: {error}"
         if isinstance(error, StaleHead):
             return StaleHead(problem)
         if self.light.trusted is None and read_given_hash(CHECKPOINT_VARIABLE):

@@ -20,9 +20,11 @@ from solvent.known_networks import KnownNetwork, locate_record, recall_networks,
 from solvent.ml.privacy.keys import public_keys, seal_keys, tag_key
 from solvent.ml.submitter.accounting.budget import Budget
 from solvent.ml.submitter.accounting.payment_record import TaskSender
+from solvent.ml.submitter.accounting.task_names import find_task
 from solvent.ml.submitter.engine.submission import submit_bundle
-from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.outputs.delivery import Delivery
+from solvent.ml.submitter.retry import describe_obstacle
 from solvent.ml.submitter.run import connect
 from solvent.ml.submitter.tasks.group_owners import require_known_owner
 from solvent.ml.submitter.tasks.key_rotation import change_keys
@@ -35,6 +37,8 @@ from solvent.ml.submitter.tasks.private_tasks import (
     resolve_allowlist,
     restore_keys,
 )
+from solvent.ml.submitter.tasks.results import End, fetch_final_state, find_end, read_end
+from solvent.ml.submitter.tasks.snapshots import Watcher
 from solvent.ml.workers.audit.dispute_loop import play_disputes
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.audit.withheld_checkpoints import deliver
@@ -323,7 +327,7 @@ def test_the_default_account_submits_no_private_task_on_the_nodes_word(
 
 
 @pytest.mark.thorough
-def test_a_public_task_needs_no_proof_but_the_network_is_remembered(
+def test_submitting_a_public_task_needs_no_proof_but_the_network_is_remembered(
     liar: LyingNode, client: Client, tmp_path: Path
 ) -> None:
     submit(client, tmp_path, readers=[])
@@ -333,28 +337,29 @@ def test_a_public_task_needs_no_proof_but_the_network_is_remembered(
 
 @pytest.mark.thorough(except_cases=["seen"])
 @pytest.mark.parametrize("source", ["seen", "given"])
-def test_another_genesis_warns_and_decides_about_no_key(
+def test_another_genesis_gets_no_task_and_no_key(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, source: str
 ) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
     with running_node(tmp_path / "node") as (_, direct), lying_before(direct.url) as liar, liar.connect() as client:
         assert direct.submit_and_wait(SUBMITTER, "groups", groups.Create("ward")).ok
+        task_id = submit(direct, tmp_path)
         if source == "seen":
             remember_network(client.url, KnownNetwork(bytes(32)))
         else:
             monkeypatch.setenv("SOLVENT_GENESIS", "0x" + bytes(32).hex())
-        liar.claim(caps.PROXIES, FALSE_PROXY, account("//Verifier"))
-        task_id = submit(client, tmp_path)
-        assert f"names the genesis 0x{compute_genesis_hash(development_genesis()).hex()}" in caplog.text
-        assert not can_open(OPERATOR, direct.read(groups.READERS, task_id))
         session = Session(client, secret_key_of("//Solver"), tmp_path, EventLog("", stream=io.StringIO()), InlineJobs())
         for use in (
+            lambda: submit(client, tmp_path),
+            lambda: submit(client, tmp_path, readers=[]),
             lambda: resolve_allowlist(client, ["ward"], account("//Submitter")),
             lambda: change_keys(client, SUBMITTER, task_id, [account("//Verifier")]),
             lambda: find_keys(session, task_id),
         ):
             with pytest.raises(UnknownNetwork):
                 use()
+        assert f"names the genesis 0x{compute_genesis_hash(development_genesis()).hex()}" in caplog.text
+        assert not liar.extrinsics
 
         monkeypatch.delenv("SOLVENT_GENESIS", raising=False)
         locate_record(client.url).unlink(missing_ok=True)
@@ -411,6 +416,58 @@ def test_proofs_continue_after_a_failover_and_a_wait_for_finality_ends(
     liar.claim(caps.PROXIES, FALSE_PROXY, account("//Verifier"))
     with pytest.raises(NotFinalized):
         proven.read_proven(client, caps.PROXIES, [account("//Verifier")])
+
+
+# --- results
+
+FALSE_ROOT = bytes([7]) * 32
+
+
+@pytest.fixture
+def forged(network: Network, liar: LyingNode, tmp_path: Path) -> bytes:
+    """The id of an open task that the node calls settled, with weights of its own choice."""
+    task_id = submit(network.full, tmp_path, readers=[])
+    network.until(lambda: final_task(network.full, task_id) is not None, "the task is final")
+    task = replace(network.full.read(tasks.TASKS, task_id), status=tasks.TaskStatus.SETTLED, final_root=FALSE_ROOT)
+    liar.claim(tasks.TASKS, task, task_id)
+    liar.claim(proofs.RESULTS, proofs.Result(manifest=FALSE_ROOT, audited=True), task_id)
+    return task_id
+
+
+def test_a_false_result_is_neither_loaded_nor_built_on(liar: LyingNode, client: Client, forged: bytes) -> None:
+    assert read_end(client, forged) == End(FALSE_ROOT, FALSE_ROOT, is_settled=True)
+    assert find_end(client, forged) is None
+    assert find_end(client, forged, waits=False) is None
+    with pytest.raises(NoResult, match="the finalized chain has no model"):
+        fetch_final_state(client, forged)
+    liar.forges_proofs = True
+    with pytest.raises(BadAnswer, match="no valid proof of the task's result"):
+        fetch_final_state(client, forged)
+    with pytest.raises(BadAnswer, match="no valid proof"):
+        Watcher(client).poll([forged])
+
+
+@pytest.mark.thorough
+def test_a_result_waits_for_finality_and_says_so(
+    liar: LyingNode, client: Client, forged: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    liar.results["grandpa_proveAuthorities"] = {"steps": [], "complete": True}
+    assert find_end(client, forged, waits=False) is None
+    monkeypatch.setattr(proven, "FINALITY_SECONDS", 0.0)
+    with pytest.raises(NotFinalized) as waiting:
+        fetch_final_state(client, forged)
+    assert describe_obstacle(waiting.value).startswith("Waiting for finality")
+
+
+@pytest.mark.thorough
+def test_a_public_name_is_proven(network: Network, liar: LyingNode, client: Client, tmp_path: Path) -> None:
+    task_id = submit(network.full, tmp_path, readers=[])
+    send(network, "//Submitter", "tasks", tasks.Name(task_id, "theirs"))
+    assert find_task("theirs", client) == task_id
+    liar.claim(tasks.NAMES, "yours", task_id)
+    liar.forges_proofs = True
+    with pytest.raises(BadAnswer, match=r"no valid proof of tasks\.names"):
+        find_task("yours", client)
 
 
 # --- workers

@@ -101,7 +101,7 @@ def test_a_result_is_hashed_once_and_not_uploaded_again(
         file = encode_tensors(STATE)
         stored = StoredState(6, ROOT, client.put_blob(file, ALICE), len(file))
         end = End(upload_manifest(client, ALICE, Manifest(TASK, (stored,), "")), ROOT, is_settled=False)
-        monkeypatch.setattr(results, "find_end", lambda *_: end)
+        monkeypatch.setattr(results, "read_end", lambda *_: end)
         counted.clear()
 
         fetch_state(client, stored, layout_of(STATE))

@@ -20,6 +20,7 @@ from solvent.ml.submitter import migrations
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.task_files import tasks_folder
+from solvent.proven import require_proven
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
 
@@ -159,6 +160,7 @@ def find_task(text: str, client: Client | None = None, for_weights: bool = False
     :param for_weights: a run stands for the task whose weights it ended with, and not for its latest.
     :raises UnknownTask: if no task has the name.
     :raises InvalidRequest: if several have it as their public name.
+    :raises BadAnswer: if the node cannot prove a public name.
     """
     if TASK_ID.fullmatch(text):
         return bytes.fromhex(text.removeprefix("0x"))
@@ -172,7 +174,8 @@ def find_task(text: str, client: Client | None = None, for_weights: bool = False
     if len(public_matches) > 1:
         ids = ", ".join(f"0x{task_id.hex()}" for task_id in sorted(public_matches))
         raise InvalidRequest(f"{len(public_matches)} tasks are called {text!r}; give the id of one: {ids}")
-    if public_matches:
+    if client is not None and public_matches:
+        require_proven(client, tasks.NAMES, public_matches[0], lambda name: name == text)
         return public_matches[0]
     if local_matches:
         return local_matches[0].task_id

@@ -146,7 +146,7 @@ class Collector:
             is_usable = snapshot.over or (job.is_interim and is_delivered)
             end = None
             if snapshot.task.status in PROVEN and is_usable:
-                end = find_end(context.client, entry.task)
+                end = find_end(context.client, entry.task, waits=snapshot.over)
             if end is None:
                 if snapshot.over:
                     tally.lost[job] = _describe_ending(snapshot)
@@ -181,15 +181,15 @@ class Collector:
         """Download a job's checkpoints while its solver still serves them. The first try asks it to upload them."""
         if (entry.task, attempt) in self._with_checkpoints:
             return
-        self._checkpoint_polls[entry.task, attempt] += 1
-        if not _is_power_of_two(self._checkpoint_polls[entry.task, attempt]):
-            return
-        end = find_end(context.client, entry.task)
-        if end is not None:
+        if _is_power_of_two(self._checkpoint_polls[entry.task, attempt] + 1):
+            end = find_end(context.client, entry.task, waits=False)
+            if end is None:  # its proof is not final yet, which is no failed try
+                return
             final = context.builder.fetch(entry.task, end)
             unread = int(context.journal.extras.get(UNREAD_CHECKPOINTS, 0))
             if context.builder.open_checkpoints(final).download(job.checkpoints[unread:]):
                 self._with_checkpoints.add((entry.task, attempt))
+        self._checkpoint_polls[entry.task, attempt] += 1
 
     def _replace_lost_tasks(
         self, context: RunContext, tally: _Tally, entries: Mapping[str, Entry]

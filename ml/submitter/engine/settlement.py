@@ -9,6 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import NamedTuple
 
+from solvent.client import BadAnswer, Client
 from solvent.extrinsics.sending import send_and_wait
 from solvent.ml.submitter.accounting.journal import Entry, EntryState
 from solvent.ml.submitter.accounting.payment_record import may_be_pruned
@@ -17,8 +18,9 @@ from solvent.ml.submitter.engine.evidence import save_evidence, save_losses
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.ml.submitter.retry import log
-from solvent.ml.submitter.tasks.results import find_end
+from solvent.ml.submitter.tasks.results import find_end, read_end
 from solvent.ml.submitter.tasks.snapshots import poll_task, take_snapshot
+from solvent.proven import read_confirmed
 from solvent.runtime.pallets import tasks
 
 UNSAVED = (
@@ -51,12 +53,21 @@ def record_costs(context: RunContext) -> None:
             has_ended = task is not None and task.status in tasks.OVER
             if not has_ended or poll_task(context.client, entry.task) is None:  # the ending must be final
                 continue
+            task = _read_ended(context.client, entry.task)
         if task is not None and task.status == tasks.TaskStatus.SETTLED:
             _archive(context, entry, task.spec)
         if entry.paid is None:
             entry.paid = paid_for(task)
         entry.is_archived = True
         context.save()
+
+
+def _read_ended(client: Client, task_id: bytes) -> tasks.Task:
+    """Return the proven record of a task that the node says has ended. Raises `BadAnswer` if it has not."""
+    task: tasks.Task | None = read_confirmed(client, lambda chain: chain.read(tasks.TASKS, task_id), "the task's end")
+    if task is None or task.status not in tasks.OVER:
+        raise BadAnswer(f"the node says that task 0x{task_id.hex()} has ended, but it has not; use another node")
+    return task
 
 
 def _archive(context: RunContext, entry: Entry, spec: tasks.TaskSpec) -> None:
@@ -79,7 +90,9 @@ def check_interim_proofs(context: RunContext) -> InterimProofs:
             entry = entries[finished.task]
             if entry.is_settled or not finished.job.is_interim:
                 continue
-            end = find_end(context.client, finished.task)
+            end = read_end(context.client, finished.task)
+            if entry.paid is not None or end is None or end.root != finished.root:  # only then is anything decided
+                end = find_end(context.client, finished.task)
             if end is None or end.root != finished.root:
                 if not may_be_pruned(context.client, journal, entry):
                     # This raises if the node does not know the task. Such a node refutes nothing.

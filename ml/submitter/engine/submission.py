@@ -34,7 +34,7 @@ from solvent.ml.submitter.tasks.private_tasks import (
 from solvent.ml.submitter.tasks.results import locate_end
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import locate
-from solvent.proven import note_network
+from solvent.proven import note_network, require_expected_network
 from solvent.proxies import batch_all
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.crypto import public_key
@@ -108,6 +108,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     :raises ChainRefused: if the chain rejects a call, or would not place the data.
     """
     note_network(client)
+    require_expected_network(client)  # or the task would be paid, and its result refused
     require_kept_private(client, spec, allowlist)
     sender = sender or client
     state = state or {}

@@ -36,6 +36,7 @@ from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.training.transfers import save_state_file
 from solvent.ml.training.uncached_files import map_uncached
 from solvent.ml.training.weights.mapped_blobs import checked_in
+from solvent.proven import read_confirmed
 from solvent.runtime import codec
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import proofs
@@ -80,7 +81,9 @@ class TaskCheckpoints:
         self._start = start
         self._replayed_step: int | None = None
         """The step after which the executor has the state, once `replay` has given it one."""
-        self._proof: proofs.Proof | None = client.read(proofs.PROOFS, task_id)
+        self._proof: proofs.Proof | None = read_confirmed(
+            client, lambda chain: chain.read(proofs.PROOFS, task_id), "the checkpoints"
+        )
         """None once the chain has pruned it."""
         # A checkpoint omits only tensors that no step changes, so the final state has them too.
         self._find_frozen = partial(fetch_omitted, client, (), lambda: final)

@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
-from solvent.errors import UnknownNetwork
 from solvent.extrinsics.sending import Sender
 from solvent.keys import account_of
 from solvent.machine.atomic_files import PRIVATE, write_atomically
@@ -108,11 +107,8 @@ def list_remaining_workers(client: Client, allowlist: Allowlist, submitter: byte
 
 
 def find_proxies(client: Client, accounts: Sequence[bytes]) -> dict[bytes, bytes | None]:
-    """Return the readers' proven worker proxies, which get the task's keys too. An unknown network proves none."""
-    try:
-        proxies = read_proven(client, caps.PROXIES, accounts, lambda listed: get_worker_key(listed or ()) is None)
-    except UnknownNetwork:  # the user was warned, and has named the accounts themselves
-        return {}
+    """Return the readers' proven worker proxies, which get the task's keys too."""
+    proxies = read_proven(client, caps.PROXIES, accounts, lambda listed: get_worker_key(listed or ()) is None)
     return {account: get_worker_key(listed or ()) for account, listed in zip(accounts, proxies, strict=True)}
 
 

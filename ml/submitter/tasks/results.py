@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from solvent.certificates.records import list_bases
 from solvent.certificates.weights import name_model
 from solvent.client import BadAnswer, BlobFailed, Client
+from solvent.extrinsics.balance_checks import Reader
 from solvent.formats.model_format import PLAIN, ModelFormat, find_format
 from solvent.machine.atomic_files import delete_abandoned, write_pieces
 from solvent.machine.directories import data_path
@@ -22,6 +23,7 @@ from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest, NoRes
 from solvent.ml.submitter.tasks.private_tasks import readable_blobs
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle, remember_delivered
+from solvent.proven import read_confirmed, read_finalized
 from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -253,10 +255,11 @@ def fetch_trained(client: Client, task_id: bytes, bundle: Bundle | None) -> Trai
 
 def fetch_format(client: Client, task_id: bytes, state_names: Iterable[str]) -> ModelFormat:
     """Return the format that a task or its nearest ancestor fixed for the model among a state's tensors."""
-    return find_format(_read_init_programs(client, task_id), name_model(state_names))
+    names = name_model(state_names)
+    return read_confirmed(client, lambda chain: find_format(_read_init_programs(chain, task_id), names), "the format")
 
 
-def _read_init_programs(client: Client, task_id: bytes) -> Iterator[bytes | None]:
+def _read_init_programs(client: Reader, task_id: bytes) -> Iterator[bytes | None]:
     """Yield the init programs of a task and its ancestors, the nearest first.
 
     A task that has none yields empty bytes, and one whose program is pruned yields None.
@@ -350,14 +353,17 @@ def fetch_final_state(client: Client, task_id: bytes) -> Tensors:
     if task.status != SETTLED:
         raise NoResult(f"task {task_id.hex()} is {task.status}; there is a model once it is settled")
     end = find_end(client, task_id)
-    if end is None:
-        raise NoResult(f"task {task_id.hex()} is settled, but the chain does not record where its model is")
-    _require_settled_origins(client, task_id)
+    if end is None or not end.is_settled:
+        raise NoResult(
+            f"the node calls task {task_id.hex()} settled, but the finalized chain has no model of it; if another "
+            "node says the same, the chain does not record where the model is"
+        )
+    read_confirmed(client, partial(_require_settled_origins, task_id=task_id), "the task's origins")
     state, _ = fetch_end(client, task_id, end)
     return state
 
 
-def _require_settled_origins(client: Client, task_id: bytes) -> None:
+def _require_settled_origins(client: Reader, task_id: bytes) -> None:
     """Raise `NoResult` unless the proofs that a task started from have settled too, and so on back."""
     lineage = [task_id]
     for descendant_id in lineage:  # the list grows as origins are found
@@ -392,8 +398,21 @@ class Base(NamedTuple):
         return {name: training.hashing.note_root(array.view(), self.roots[name]) for name, array in self.end.items()}
 
 
-def find_end(client: Client, task_id: bytes) -> End | None:
-    """Return the end of a task's current proof, settled or not; None if it has no proof."""
+def find_end(client: Client, task_id: bytes, waits: bool = True) -> End | None:
+    """Return the proven end of a task's current proof, settled or not; None if it has no proof.
+
+    :param waits: whether to wait until the latest change is final. Otherwise there is no end until then.
+    :raises ClientError: as `solvent.proven.read_proven` does.
+    """
+    read = partial(read_end, task_id=task_id)
+    if waits:
+        return read_confirmed(client, read, "the task's result")
+    end = read(client)
+    return end if end is not None and end == read_finalized(client, read, "the task's result") else None
+
+
+def read_end(client: Reader, task_id: bytes) -> End | None:
+    """Do as `find_end`, on the reader's word."""
     task: Task | None = client.read(tasks.TASKS, task_id)
     if task is None or task.status not in PROVEN:
         return None
@@ -446,7 +465,7 @@ def fetch_end(
 
 def locate_end(client: Client, task_id: bytes) -> dict[str, Place]:
     """Return where a public task's final tensors are in its final state's blob, if this machine keeps that."""
-    end = find_end(client, task_id)
+    end = read_end(client, task_id)  # it only names files that are here, and were checked
     if end is None or client.read(groups.READERS, task_id) is not None:
         return {}
     folder = kept_folder() / task_id.hex()

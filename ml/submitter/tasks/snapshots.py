@@ -22,6 +22,7 @@ from solvent.ml.submitter.tasks.dev_failures import WorkerWatch
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch
 from solvent.ml.submitter.tasks.silences import Silence, fetch_silences
 from solvent.ml.training.updates import ENDS, find_update_ends
+from solvent.proven import require_proven
 from solvent.runtime.crypto import from_ss58
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks, workers
 from solvent.runtime.pallets.profiles import Finding
@@ -377,6 +378,9 @@ class Watcher:
     """
 
     def __init__(self, client: Client) -> None:
+        self._client = client
+        self._ended: set[bytes] = set()
+        """The tasks whose endings are proven."""
         self._reader = _PollReader(client) if type(client) is Client else client
         self._diagnoses: dict[bytes, _Diagnosis] = {}
         self._versions: dict[int, tuple[int, bool]] = {}
@@ -395,7 +399,17 @@ class Watcher:
             self._reader.refresh()
             self._reader.prefetch(tasks.TASKS, task_ids)
         snapshots = {task_id: self._diagnose(task_id, poll_task(self._reader, task_id)) for task_id in task_ids}
+        for task_id, snapshot in snapshots.items():
+            if snapshot is not None and snapshot.over:
+                self._prove_ending(task_id, snapshot.task)
         return {task_id: self._add_silences(task_id, snapshot) for task_id, snapshot in snapshots.items()}
+
+    def _prove_ending(self, task_id: bytes, task: Task) -> None:
+        """Raise `BadAnswer` unless the finalized chain has ended a task as the node says."""
+        if task_id not in self._ended:
+            ending = (task.status, task.final_root)
+            require_proven(self._client, tasks.TASKS, task_id, lambda final: (final.status, final.final_root) == ending)
+            self._ended.add(task_id)
 
     def _add_silences(self, task_id: bytes, snapshot: Snapshot | None) -> Snapshot | None:
         awaited = () if snapshot is None else _list_awaited(snapshot)
