@@ -56,9 +56,9 @@ def open_market(
         market.check()
 
 
-def estimate(market: PalletMarket, plan: TaskTerms, states_interval: bool = True) -> tuple[Order, Guarantee]:
+def estimate(market: PalletMarket, plan: TaskTerms) -> tuple[Order, Guarantee]:
     market.play(lambda: False, 5)  # workers register and declare their versions
-    return order_as_client(market, SUBMITTER, plan, states_interval)
+    return order_as_client(market, SUBMITTER, plan)
 
 
 def send(market: PalletMarket, order: Order) -> bytes:
@@ -95,8 +95,7 @@ def test_an_accomplice_with_the_only_large_bond_audits_about_its_share() -> None
         before = market.wealth(CHEAT)
         paid = 0
         for salt in range(6):
-            order, guarantee = estimate(market, FULL._replace(salt=salt))
-            assert order.spec.verifiers == 2
+            order, guarantee = estimate(market, FULL._replace(salt=salt, verifiers=2))
             assert (guarantee.pool.verifiers, guarantee.pool.share, guarantee.warnings) == (21, PARTS, [])
             assert 0.79 * PARTS < guarantee.assurance.detection < 0.8 * PARTS
             paid += play_attempt(market, send(market, order)).status == "settled"
@@ -214,16 +213,6 @@ def test_small_bonds_that_could_join_the_pool_lower_the_chance_of_its_last_share
         assert estimate(market, plan)[1].assurance.detection == pytest.approx((1 - 18.4 / 60 * 78 / 80) * PARTS, abs=1)
 
 
-def test_segments_are_not_shortened_if_a_solver_has_no_space_for_more_checkpoints() -> None:
-    with open_market() as market:
-        market.solver(SOLVER)
-        assert estimate(market, FULL, states_interval=False)[0].spec.checkpoint_interval == 2
-        market.set_conduct(SOLVER, offline=True)
-        assert market.step([(SOLVER, workers.SetLimits(workers.SOLVER, 2**40, 16 * 2**20))])[0].ok
-        spec = estimate(market, FULL, states_interval=False)[0].spec
-        assert (spec.verifiers, spec.checkpoint_interval) == (2, FULL.interval)
-
-
 def test_a_sampled_audit_is_split_without_replaying_less() -> None:
     with open_market() as market:
         order, guarantee = estimate(market, TaskTerms(fee=500 * TOKEN, audits=3))
@@ -231,11 +220,13 @@ def test_a_sampled_audit_is_split_without_replaying_less() -> None:
         assert guarantee.pool.share == PARTS
 
 
-def test_an_audit_is_not_split_for_small_bonds_that_would_get_most_shares() -> None:
-    with open_market(VERIFIERS[:4]) as market:
-        market.verifier(ACCOMPLICE, bond=16_000 * TOKEN)
+def test_a_full_audit_is_split_only_on_request_and_a_narrow_pool_names_that_remedy() -> None:
+    with open_market() as market:
+        market.verifier(ACCOMPLICE, bond=2_000 * TOKEN)
         order, guarantee = estimate(market, FULL)
-        assert (order.spec.verifiers, guarantee.assurance.detection) == (1, 0.75 * PARTS)
+        assert (order.spec.verifiers, guarantee.pool.verifiers) == (1, 1)
+        assert "or more `verifiers`, admit more" in guarantee.warnings[0]
+        assert estimate(market, FULL._replace(verifiers=2))[1].pool.share == PARTS
 
 
 @pytest.mark.parametrize("has_proof", [False, True], ids=["before its solver is drawn", "after its proof"])
@@ -393,14 +384,14 @@ def test_free_demands_for_wide_states_cost_an_honest_solver_nothing(has_proxy: b
         assert gains[SOLVER] > 0 > max(gains[SUBMITTER], gains[ACCOMPLICE])
 
 
-def measure_cost(version: int, plan: TaskTerms, bond: int, by_client: bool, states_interval: bool = False) -> int:
+def measure_cost(version: int, plan: TaskTerms, bond: int, by_client: bool) -> int:
     """Return all that leaves the submitter's account for an honest task, transaction fees and holders included."""
     with open_market((), "mainnet", plan.limit, version=version) as market:
         market.solver(SOLVER)
         for name in VERIFIERS[:3]:
             market.verifier(name, bond=bond)
         if by_client:
-            order, _ = estimate(market, plan, states_interval)
+            order, _ = estimate(market, plan)
         else:
             market.play(lambda: False, 5)
             order = market.order(SUBMITTER, plan)
@@ -416,19 +407,10 @@ def measure_cost(version: int, plan: TaskTerms, bond: int, by_client: bool, stat
         (SMALL, DEFAULT_BOND),
         (FULL, 2 * DEFAULT_BOND),
         (TaskTerms(fee=500 * TOKEN), DEFAULT_BOND),
-        (FULL, DEFAULT_BOND),
-        (FULL._replace(fee=200 * TOKEN, interval=6), DEFAULT_BOND),
     ],
-    ids=["sampled", "full", "sampled and split", "full and split", "full and split in three"],
+    ids=["sampled", "full", "sampled and split"],
 )
 def test_an_honest_task_costs_within_two_percent_of_version_4(plan: TaskTerms, bond: int) -> None:
     """The baseline is the task as release 0.4.0 submits it, with one verifier whose bond is large enough."""
     released = measure_cost(4, plan, 3 * DEFAULT_BOND, by_client=False)
     assert measure_cost(DRAFT, plan, bond, by_client=True) == pytest.approx(released, rel=0.02)
-
-
-def test_splitting_a_full_audit_of_fixed_segments_costs_what_a_second_verifier_did_on_version_4() -> None:
-    """Each verifier is checked on at least one segment, whose jackpot fee is a large part of such a task's price."""
-    split = measure_cost(DRAFT, FULL, DEFAULT_BOND, by_client=True, states_interval=True)
-    assert split == pytest.approx(measure_cost(4, FULL._replace(verifiers=2), DEFAULT_BOND, by_client=False), rel=0.001)
-    assert 1.11 < split / measure_cost(4, FULL, 3 * DEFAULT_BOND, by_client=False) < 1.12

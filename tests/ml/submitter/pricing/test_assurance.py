@@ -61,10 +61,14 @@ def test_an_impossible_request_is_refused_by_name(fields: dict[str, object], wor
 
 
 @pytest.mark.story
-def test_a_higher_value_buys_more_stake_then_more_audits_then_a_full_audit(me: Submitter, bundle: Bundle) -> None:
-    plain = price_task(me, bundle, Request(**HUNDRED))
+def test_a_higher_value_buys_more_stake_then_more_audits_and_a_full_audit_needs_least(
+    me: Submitter, bundle: Bundle
+) -> None:
+    sampled = {"assurance": "sampled", **HUNDRED}
+    plain = price_task(me, bundle, Request(**sampled))
     least = plain.assurance.deterred / TOKEN
-    offers = [price_task(me, bundle, Request(value=least * times, **HUNDRED)) for times in (10, 200, 1_000)]
+    offers = [price_task(me, bundle, Request(value=least * times, **sampled)) for times in (10, 200)]
+    offers.append(price_task(me, bundle, Request(value=least * 1_000, **HUNDRED)))
     for offer, times in zip(offers, (10, 200, 1_000), strict=True):
         assert offer.assurance.deterred >= Request(value=least * times).deterred
     staked, audited, full = offers
@@ -119,7 +123,7 @@ def test_a_large_number_is_refused_for_its_true_cause(
 def test_a_fully_audited_task_says_so_before_payment_and_in_its_certificate(
     me: Submitter, url: str, bundle: Bundle, tmp_path: Path
 ) -> None:
-    terms = (bundle.folder, "--assurance", "full", "--value", "1")
+    terms = (bundle.folder, "--value", "1")
     quoted = json.loads(run(url, "task", "estimate", *terms, "--json").stdout)["assurance"]
     assert (quoted["level"], quoted["honest_detection"], quoted["detection"]) == ("full", 1, 0.8)
     assert (quoted["pool"]["share"], int(quoted["deterred"]) >= TOKEN) == (1, True)
@@ -141,7 +145,7 @@ def test_every_task_of_a_run_has_the_assurance(
     me: Submitter, url: str, file: Path, tmp_path: Path, plan: tuple[str, ...]
 ) -> None:
     before = set(list_task_ids(me))
-    terms = ("--steps", "30", "--assurance", "full", "--value", "20", "--price-limit", 10**7, "--yes")
+    terms = ("--steps", "30", "--value", "20", "--price-limit", 10**7, "--yes")
     done = run(url, "task", "train", file, *plan, *terms, "--from", "//Submitter", "--out", tmp_path / "model")
     assert done.exit_code == 0, done.output
     assert "The work is checked in full" in " ".join(done.stdout.split())

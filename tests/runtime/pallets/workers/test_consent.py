@@ -8,6 +8,7 @@ from solvent.ml.workers.tolerant.training import expected_loss, explain_risk
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import DEV_MARKET
 from solvent.runtime.pallets import groups, proofs, system, tasks, workers
+from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job, Reason
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, accepts
 from tests.runtime.market.market import BOND, SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market, with_salt
 from tests.runtime.market.tolerant import TOLERANT, Tolerant
@@ -70,9 +71,32 @@ def test_nobody_joins_a_draw_that_has_begun(change: workers.SetTerms | workers.D
 def test_only_a_worker_has_terms_and_they_leave_with_it() -> None:
     market = Market(unbonding_blocks=1)
     market.reject(SOLVERS[0], workers.SetTerms("verifier", 1, True), "NotRegistered")
+    market.reject(SOLVERS[0], workers.TakeTolerant("verifier", True), "NotRegistered")
+    market.submit(SOLVERS[0], workers.TakeTolerant("solver", True))
     for call in (workers.SetTerms("solver", 1, True), workers.Unbond("solver", BOND), workers.Withdraw("solver")):
         market.submit(SOLVERS[0], call)
-    assert not list(workers.TERMS.keys(market.state))
+    assert not [*workers.TERMS.keys(market.state), *workers.TOLERATES.keys(market.state)]
+
+
+def test_a_worker_that_can_choose_gets_tolerant_tasks_only_from_the_draw_after_its_consent() -> None:
+    market = Market()
+    exact = Job(workers.SOLVER, None, 2**40, 0, 0, 0, system.FIRST_RULES, None, tasks.NO_OPTIONS, None, False)
+
+    def find_reasons(since: int) -> list[Reason | None]:
+        worker = workers.require_worker(market.state, account(SOLVERS[0]), "solver")
+        jobs = exact, exact._replace(is_tolerant=True)
+        return [Eligibility(market.state, job, since, ()).find_reason(worker) for job in jobs]
+
+    for change, reason in [
+        (workers.Declare("solver", NOW), Reason.TOLERANT),
+        (workers.TakeTolerant("solver", True), None),
+        (workers.TakeTolerant("solver", False), Reason.TOLERANT),
+        (workers.Declare("solver", 7), None),
+    ]:
+        before = market.number
+        market.submit(SOLVERS[0], change)
+        assert find_reasons(before) == [None, reason or Reason.CHANGED]
+        assert find_reasons(market.number) == [None, reason]
 
 
 def test_no_job_stakes_more_than_its_worker_allows() -> None:
