@@ -61,7 +61,7 @@ def train_with_solvent(trainer: Any) -> None:
     from solvent.ml.submitter.tasks.task_files import Hosting
 
     reach = Reach(allowed=tuple(os.environ.get("SOLVENT_ALLOW_URLS", "").split()))
-    solvent.train(trainer, budget=100_000, request=Request(hosting=Hosting(reach=reach)))
+    solvent.train(trainer, budget=100_000, request=Request(assurance="sampled", hosting=Hosting(reach=reach)))
 
 
 def train_locally(trainer: Any) -> None:

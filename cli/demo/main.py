@@ -232,13 +232,13 @@ def keep_explorer_open(printer: Printer, url: str, place: str) -> None:
 
 def run_default_scenario(demo: DemoEnvironment, steps: int) -> tuple[dict[str, Any], str]:
     """Run the default scenario. Returns the JSON document's members and the explorer page to open."""
-    from solvent.cli.demo.default_scenario import follow_honest_task, make_terms, run_cheated_task, submit
+    from solvent.cli.demo.default_scenario import follow_honest_task, run_cheated_task, submit_default
     from solvent.cli.demo.misbehaviour_scenarios import HONEST_SOLVER, HONEST_VERIFIER, WATCHER
 
     client, bundle = prepare(demo, steps, (HONEST_VERIFIER, HONEST_SOLVER, WATCHER))
     demo.printer.narrate("A solver, a verifier and a whistleblower are running.")
     demo.printer.heading("1. An honest task")
-    name, spec, estimate = submit(client, bundle, make_terms(bundle, audits=3))
+    name, spec, estimate = submit_default(client, bundle, sampled_audits=3)
     demo.printer.narrate(
         f"{spec.steps} steps of {spec.data.batch_size} images: {estimate.gas:,} gas, "
         f"{show_amount(estimate.escrow, 'up')} in escrow, at most {show_amount(estimate.solver_fee, 'up')} of it for "

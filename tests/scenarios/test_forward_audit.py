@@ -13,6 +13,7 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.default_bonds import DEFAULT_BONDS
 from solvent.ml.workers.audit import replaying
+from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
 from solvent.runtime.pallets import disputes, proofs, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
 
@@ -36,15 +37,14 @@ def open_market(preset: str = "dev") -> Iterator[PalletMarket]:
 
 @pytest.fixture
 def fetched(monkeypatch: pytest.MonkeyPatch) -> list[int]:
-    """The segments whose start an auditor has asked others for."""
+    """The segments whose start an auditor has asked others for. Nobody serves one."""
     segments: list[int] = []
-    fetch_start = replaying.fetch_start
 
-    def note(*arguments):
+    def withhold(*arguments):
         segments.append(arguments[-1])
-        return fetch_start(*arguments)
+        raise StateMissing(arguments[-1], "withheld")
 
-    monkeypatch.setattr(replaying, "fetch_start", note)
+    monkeypatch.setattr(replaying, "fetch_start", withhold)
     return segments
 
 
@@ -55,7 +55,6 @@ def list_replayed(market: PalletMarket) -> list[int]:
 
 def test_a_verifier_replays_each_segment_once_and_fetches_no_checkpoint(fetched: list[int]) -> None:
     with open_market() as market:
-        market.set_conduct(SOLVER, shares=False)
         first = market.submit(SUBMITTER, FULL)
         market.run_to_status(first, "settled")
         assert list_replayed(market) == list(range(11))
@@ -70,7 +69,7 @@ def test_the_first_false_segment_is_refuted_without_a_checkpoint_of_the_solver(
     fetched: list[int], false_segments: tuple[int, ...]
 ) -> None:
     with open_market() as market:
-        market.set_conduct(SOLVER, false_segments=false_segments, shares=False)
+        market.set_conduct(SOLVER, false_segments=false_segments)
         task_id = market.submit(SUBMITTER, FULL)
         market.run_to_status(task_id, "disputed")
         market.run(lambda: any(disputes.GAMES.keys(market.state)))
@@ -84,6 +83,7 @@ def test_the_first_false_segment_is_refuted_without_a_checkpoint_of_the_solver(
         assert fetched == []
 
 
+@pytest.mark.usefixtures("fetched")
 def test_a_verifier_recomputes_a_state_of_its_own_that_is_damaged(monkeypatch: pytest.MonkeyPatch) -> None:
     holds_forward = replaying.Replayer.holds_forward
     damaged = []
@@ -96,7 +96,6 @@ def test_a_verifier_recomputes_a_state_of_its_own_that_is_damaged(monkeypatch: p
 
     monkeypatch.setattr(replaying.Replayer, "holds_forward", damage_once)
     with open_market() as market:
-        market.set_conduct(SOLVER, shares=False)
         task = market.run_to_status(market.submit(SUBMITTER, FULL), "settled")
         assert (len(damaged), task.slashes) == (1, ())
         assert market.workers[VERIFIER].session.log.names().count("state_recomputed") == 1
@@ -108,6 +107,7 @@ def test_a_verifier_gets_the_time_and_needs_the_disk_of_its_share(verifiers: int
     with open_market() as market:
         full = market.submit(SUBMITTER, terms)
         sampled = market.submit(SUBMITTER, terms._replace(full_audit=False, salt=1))
+        market.step()
         assert market.task(full).estimate.verdict_blocks == 5_000 * share
         assert market.task(sampled).estimate.verdict_blocks < 1_000
 
@@ -120,8 +120,9 @@ def test_a_verifier_gets_the_time_and_needs_the_disk_of_its_share(verifiers: int
 def test_default_bonds_cover_a_private_task_whose_sampled_audit_bonds_of_a_thousand_did(segments: int) -> None:
     with open_market("mainnet") as market:
         terms = TaskTerms(fee=300 * TOKEN if segments == 10 else 480 * TOKEN, segments=segments, training_blocks=500)
-        sampled = market.task(market.submit(SUBMITTER, terms))
-        full = market.task(market.submit(SUBMITTER, terms._replace(full_audit=True, audits=1, salt=1)))
+        task_ids = [market.submit(SUBMITTER, one) for one in (terms, terms._replace(full_audit=True, audits=1, salt=1))]
+        market.step()
+        sampled, full = map(market.task, task_ids)
 
         def lock(task: tasks.Task, role: str) -> int:
             return tasks.reservation_of(market.state, task, role).total

@@ -13,15 +13,20 @@ from solvent.bench.market.profit.world import BANK, HONEST_BOND, POT, SUBMITTER,
 from solvent.bench.report import Progress, Report, Table
 from solvent.runtime.parameters import TOKEN
 
-KINDS = {"exact": ("exact", False), "exact, kept by holders": ("exact", True), "tolerant": ("tolerant", False)}
-"""The mode of each kind of task, and whether holders keep its data."""
+KINDS = {
+    "exact, fully audited": (TaskTerms(full_audit=True, audits=1), False),
+    "exact": (TaskTerms(), False),
+    "exact, kept by holders": (TaskTerms(), True),
+    "tolerant": (TaskTerms(mode="tolerant"), False),
+}
+"""The terms of each kind of task, and whether holders keep its data. All but the first have a sampled audit."""
 SOLVER = "//Solver"
 VERIFIER = "//Verifier"
 HOLDERS = numbered("Holder", 5)
 MAX_BLOCKS = 10_000
 
 
-def costs_of(version: int, mode: str, has_holders: bool) -> dict[str, int]:
+def costs_of(version: int, terms: TaskTerms, has_holders: bool) -> dict[str, int]:
     """Return what an honest task takes: units, gas and blocks."""
     rules = Rules.of(version)
     balances = dict.fromkeys((SUBMITTER, SOLVER, VERIFIER, BANK, *HOLDERS), 2 * POT)
@@ -35,7 +40,7 @@ def costs_of(version: int, mode: str, has_holders: bool) -> dict[str, int]:
         market.step([(BANK, rules.balances.Transfer(rules.treasury.POT, POT))])
         for _ in range(3):
             market.step()
-        task_id = market.submit(SUBMITTER, TaskTerms(mode=mode))
+        task_id = market.submit(SUBMITTER, terms)
         began = market.number
         fees = sum(sent.fee for sent in market.step())
         reserve = 0
@@ -63,9 +68,9 @@ def compare(progress: Progress) -> Report:
     """Report the costs of each kind of task under both runtimes, which are one until a draft is opened."""
     figures = {}
     rows = []
-    for kind, (mode, has_holders) in KINDS.items():
+    for kind, (terms, has_holders) in KINDS.items():
         progress(f"{kind}: a task under each runtime version")
-        costs = [costs_of(version, mode, has_holders) for version in VERSIONS]
+        costs = [costs_of(version, terms, has_holders) for version in VERSIONS]
         figures[kind] = costs
         for name, before in costs[0].items():
             cells = [format_cost(name, version_costs[name]) for version_costs in costs]

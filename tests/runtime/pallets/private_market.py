@@ -32,9 +32,8 @@ class PrivateMarket(Market):
             for role in workers.ROLES:
                 if workers.WORKERS.contains(self.state, (account(who), role)):
                     terms = workers.SetTerms(role, workers.consent.ANY_STAKE, private=True)
-                    assert all(
-                        one.ok for one in self.author((who, workers.Declare(role, system.RULES_VERSION)), (who, terms))
-                    )
+                    calls = workers.Declare(role, system.RULES_VERSION), terms, workers.TakeTolerant(role, True)
+                    assert all(one.ok for one in self.author(*((who, call) for call in calls)))
         if group:
             self.submit(OWNER, groups.Create(group))
             self.author(*[(OWNER, groups.Admit(group, account(who))) for who in chosen])

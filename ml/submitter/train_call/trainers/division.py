@@ -43,7 +43,7 @@ from solvent.terminal import print_line
 PART_GAS = 200_000_000_000
 """The gas to aim for between added stops: an hour at 55 GFLOP/s. A loop or a part with twice as much is long."""
 MIN_PART_STEPS = 20
-"""The fewest steps to aim for between added stops, which give the ten segments of a default audit."""
+"""The fewest steps to aim for between added stops, which give the ten segments of a default task."""
 MAX_ADDED_STOPS = 100
 """Each task has fees and a deposit of its own, so a very long loop gets longer parts instead of more."""
 MAX_PARTS = 500

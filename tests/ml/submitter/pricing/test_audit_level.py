@@ -80,7 +80,7 @@ def test_a_run_goes_on_with_the_audit_of_its_quote(
         path.write_text(json.dumps(stored))
 
     reopened = Run.open(run.folder, notebook.me.seed, notebook.client)
-    assert reopened.quote.total == run.quote.total
+    assert [price.offer.estimate for price in reopened.quote.prices] == [one.offer.estimate for one in run.quote.prices]
     reopened.result()
     assert list_levels(notebook) == [False, False]
 
