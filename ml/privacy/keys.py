@@ -4,9 +4,10 @@ A task starts with one key. Whenever a reader is removed, a new key is added, an
 Earlier blobs are not re-encrypted. Plain keys exist only on the machines of the submitter and its workers.
 
 A reader's box is public, and does not say who sealed it, so anybody can copy it into a task of their own. The chain
-leaves no room in a box for more than keys. So a key is 160 random bits and a 96-bit *tag*: the MAC of the submitter's
-account under those bits (keyed BLAKE2b, RFC 7693). A box cannot be changed without opening it, so the tag of its newest
-key vouches for the older ones too. That is how a rotation rescues a task on chain whose keys are untagged.
+leaves no room in a box for more than keys. So a key is 160 random bits and a 96-bit *tag*: the MAC of the task's
+*owner* under those bits (keyed BLAKE2b, RFC 7693). The owner is the submitter's account, followed by the key of the
+proxy that submitted the task, if one did. A box cannot be changed without opening it, so the tag of its newest key
+vouches for the older ones too. That is how a rotation rescues a task on chain whose keys are untagged.
 """
 
 from __future__ import annotations
@@ -16,10 +17,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from hashlib import blake2b
 
+from solvent.errors import BadAnswer
+from solvent.extrinsics.balance_checks import Reader
 from solvent.keys import ProxySeed, account_of
 from solvent.ml.training.tensors import ArtifactError
+from solvent.proven import read_confirmed
 from solvent.runtime.crypto import NotForThisKey, open_sealed, public_key, seal_for, to_ss58
-from solvent.runtime.pallets.groups import Readers, SealedKeys
+from solvent.runtime.pallets import system
+from solvent.runtime.pallets.groups import READERS, SIGNERS, SIGNERS_SINCE, Readers, SealedKeys
 from solvent.runtime.pallets.groups.storage import KEY_BYTES
 
 Keys = tuple[bytes, ...]
@@ -33,16 +38,47 @@ def make_key() -> bytes:
     return secrets.token_bytes(KEY_BYTES)
 
 
-def tag_key(key: bytes, submitter: bytes) -> bytes:
-    """Replace the end of a new key with the tag that binds it to the tasks of one account."""
+def read_owner(chain: Reader, task_id: bytes, readers: Readers) -> bytes:
+    """Return the owner for which the keys of a task on chain must be tagged."""
+    signer: bytes = chain.read(SIGNERS, task_id) or b""
+    return readers.submitter + signer
+
+
+def require_owner(chain: Reader, task_id: bytes, owner: bytes, publics: Sequence[bytes]) -> None:
+    """Wait until one finalized block proves a task's owner, and that its keys begin with these public ones.
+
+    :raises ClientError: As `solvent.proven.read_proven` does.
+    """
+
+    def is_owned(state: Reader) -> bool:
+        readers: Readers | None = state.read(READERS, task_id)
+        if readers is None or readers.publics[: len(publics)] != tuple(publics):
+            return False
+        return read_owner(state, task_id, readers) == owner
+
+    if not read_confirmed(chain, is_owned, "the task's readers"):
+        raise BadAnswer(
+            f"the finalized chain contradicts the node's readers of task 0x{task_id.hex()}: they have just changed, "
+            "or the node lies; if this recurs, use another node"
+        )
+
+
+def choose_owner(chain: Reader, secret_key: bytes) -> bytes:
+    """Return the owner of a task that this key submits now."""
+    is_recorded = isinstance(secret_key, ProxySeed) and chain.read(system.RUNTIME_VERSION) >= SIGNERS_SINCE
+    return account_of(secret_key) + (public_key(secret_key) if is_recorded else b"")
+
+
+def tag_key(key: bytes, owner: bytes) -> bytes:
+    """Replace the end of a new key with the tag that binds it to the tasks of one owner."""
     secret = key[:SECRET_BYTES]
-    tag = blake2b(submitter, key=secret, digest_size=KEY_BYTES - SECRET_BYTES, person=b"solvent:owner").digest()
+    tag = blake2b(owner, key=secret, digest_size=KEY_BYTES - SECRET_BYTES, person=b"solvent:owner").digest()
     return secret + tag
 
 
-def are_tagged_for(keys: Sequence[bytes], submitter: bytes) -> bool:
-    """Return whether the keys of one box were sealed for a task of this account."""
-    return secrets.compare_digest(keys[-1], tag_key(keys[-1], submitter))
+def are_tagged_for(keys: Sequence[bytes], owner: bytes) -> bool:
+    """Return whether the keys of one box were sealed for a task of this owner."""
+    return secrets.compare_digest(keys[-1], tag_key(keys[-1], owner))
 
 
 def derive_holders_secret(keys: Sequence[bytes]) -> bytes:

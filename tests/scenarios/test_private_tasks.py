@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
 from solvent.client import Client
 from solvent.errors import BadAnswer, InsufficientBalance
+from solvent.keys import ProxySeed
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy.keys import find_holders_secret, make_key, open_keys, public_keys, seal_keys
 from solvent.ml.submitter.engine.submission import seal_samples, submit_bundle
@@ -24,20 +26,21 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.audit import withheld_checkpoints
-from solvent.ml.workers.inputs.private_tasks import UntaggedKeys, can_read
+from solvent.ml.workers.inputs.private_tasks import UntaggedKeys, can_read, find_keys
 from solvent.ml.workers.inputs.task_inputs import admit_task
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.solver import Solver
-from solvent.runtime.codec import encode
+from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import NotForThisKey, open_sealed
-from solvent.runtime.pallets import disputes, groups, tasks
+from solvent.runtime.pallets import disputes, groups, proxy, tasks
+from solvent.runtime.parameters import TOKEN
 from solvent.runtime.vm.program import Input, Named, Program
 from tests.scenarios.holder_markets import CHOSEN, NodeOperator, bundle_of, market_with_holders, submit_for
 from tests.scenarios.market import BOND, SUBMITTER, Market
 from tests.scenarios.task_parts import first_part, last_part
 from tests.scenarios.tiny import tiny_task
-from tests.support.chain import account, secret_key_of
+from tests.support.chain import account, build_call, secret_key_of
 from tests.support.copied_tasks import copy_task
 
 STRANGERS = ("//Solver2", "//Whistle", "//Holder1")
@@ -231,6 +234,59 @@ def test_a_key_that_an_older_release_journaled_is_tagged_with_the_submission(mar
         spec, allowlist = seal_samples(client, secret_key_of(SUBMITTER), bundle, tiny.spec, form_group(market))
     name = submit_bundle(client, secret_key_of(SUBMITTER), bundle, spec, allowlist=allowlist)
     assert can_read(market.session("//Solver1", "solver"), name)
+
+
+def add_proxy(market: Market, suri: str) -> ProxySeed:
+    market.chain.chain.submit(SUBMITTER, proxy.AddProxy(account(suri), "submitter", 100_000 * TOKEN))
+    return ProxySeed(secret_key_of(suri), account(SUBMITTER))
+
+
+def submit_as(market: Market, signer: bytes, allowlist: Allowlist) -> bytes:
+    tiny = tiny_task()
+    return submit_bundle(cast(Client, market.chain), signer, bundle_of(market, tiny), tiny.spec, allowlist=allowlist)
+
+
+def send_as_proxy(market: Market, suri: str, call: Record) -> None:
+    market.chain.chain.submit(suri, proxy.Proxied(account(SUBMITTER), build_call(call)))
+
+
+@pytest.mark.parametrize("victim", ["the account", "another proxy"])
+def test_a_proxy_that_copies_the_keys_of_another_task_reads_nothing(market: Market, victim: str) -> None:
+    client = cast(Client, market.chain)
+    signer = secret_key_of(SUBMITTER) if victim == "the account" else add_proxy(market, "//Honest")
+    private = submit_as(market, signer, form_group(market))
+    add_proxy(market, "//Thief")
+    copy, call = copy_task(market.chain, private)
+    send_as_proxy(market, "//Thief", call)
+    assert market.chain.read(tasks.NEEDS, copy) >= groups.SIGNERS_SINCE, "earlier workers would take it"
+
+    for reader in ("//Solver1", SUBMITTER):
+        session = market.session(reader, "solver")
+        assert can_read(session, private)
+        assert not can_read(session, copy)
+        with pytest.raises(UntaggedKeys):
+            find_keys(session, copy)
+
+    # A rotation by the account would encrypt the copied keys for the thief.
+    KeyWatch.of_task(client, private, secret_key_of(SUBMITTER)).rotate_exposed()
+    with pytest.raises(ChainRefused, match="may have copied"):
+        change_keys(client, secret_key_of(SUBMITTER), copy, [account("//Mallory")])
+    assert market.chain.read(groups.READERS, copy).keys == call.keys
+
+
+@pytest.mark.parametrize("release", ["this", "0.7.0, before the upgrade", "0.7.0, journaled"])
+def test_a_task_of_a_proxy_stays_readable_when_its_account_rotates_the_key(market: Market, release: str) -> None:
+    signer, group = add_proxy(market, "//Honest"), form_group(market)
+    with ExitStack() as patches:
+        if release != "this":
+            patches.enter_context(patch("solvent.ml.privacy.keys.choose_owner", return_value=account(SUBMITTER)))
+        if release == "0.7.0, before the upgrade":
+            patches.enter_context(patch("solvent.runtime.pallets.groups.SIGNERS", Mock()))
+        name = submit_as(market, signer, group)
+    assert len(kept_keys(name)) == (2 if release == "0.7.0, journaled" else 1)
+    assert can_read(market.session("//Solver1", "solver"), name)
+    change_keys(cast(Client, market.chain), secret_key_of(SUBMITTER), name, [account("//Mallory")])
+    assert find_keys(market.session("//Solver1", "solver"), name) == kept_keys(name)
 
 
 def test_a_rescue_after_a_solver_has_declined_says_how_to_start_again(

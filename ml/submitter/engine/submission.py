@@ -172,10 +172,10 @@ def seal_samples(
     Return the final spec, which names the encrypted samples, and the allowlist with the key.
     """
     from solvent.ml.privacy.blobs import SealedBlobs
-    from solvent.ml.privacy.keys import make_key, tag_key
+    from solvent.ml.privacy.keys import choose_owner, make_key, tag_key
 
     require_balance(client, account_of(secret_key), price(client, bundle, spec).escrow, "the task's escrow")
-    keys = (tag_key(make_key(), account_of(secret_key)),)
+    keys = (tag_key(make_key(), choose_owner(client, secret_key)),)
     with transferring("encrypting and uploading the samples", bundle.data_file.stat().st_size):
         encrypted_root = SealedBlobs(client, lambda: keys).put_blob(bundle.data_file, secret_key)
     spec = replace(spec, data_blob=encrypted_root)

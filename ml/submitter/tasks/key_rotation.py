@@ -22,7 +22,7 @@ from solvent.ml.submitter.tasks.private_tasks import (
     require_readers,
 )
 from solvent.proven import measure_clock, read_proven, require_proven
-from solvent.runtime.crypto import to_ss58
+from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import caps, groups, proofs, tasks, workers
 from solvent.runtime.pallets.groups.storage import MAXIMUM_KEYS
@@ -75,9 +75,9 @@ def _require_own_readers(client: Client, account: bytes, task_id: bytes) -> grou
 def rescue_task(client: Client, secret_key: bytes, task_id: bytes, sender: Sender | None = None) -> None:
     """Add a tagged key to this account's open task if it has none, since workers would decline it. Logs a failure."""
     readers: groups.Readers | None = client.read(groups.READERS, task_id)
-    if readers is None or not _lacks_tag(readers, secret_key) or not _is_open(client, task_id):
+    if readers is None or not _lacks_tag(client, task_id, readers, secret_key) or not _is_open(client, task_id):
         return
-    problem = f"Private task 0x{task_id.hex()} has the untagged key of an older release, which workers decline"
+    problem = f"Private task 0x{task_id.hex()} has a key that is not tagged for it, which workers decline"
     try:
         measure_clock(client, sender or client, secret_key)
         leavers = {leaver for leaver in find_leavers(client, readers) if not is_audited_by(client, task_id, [leaver])}
@@ -90,16 +90,27 @@ def rescue_task(client: Client, secret_key: bytes, task_id: bytes, sender: Sende
         logger.warning("%s: rotated it.%s", problem, _advise_on_declined(client, task_id))
 
 
-def _lacks_tag(readers: groups.Readers, secret_key: bytes) -> bool:
+def _lacks_tag(client: Client, task_id: bytes, readers: groups.Readers, secret_key: bytes) -> bool:
     """Return whether a task is this account's, and has keys that this secret can read and must tag."""
-    from solvent.ml.privacy.keys import are_tagged_for, open_keys
+    from solvent.ml.privacy.keys import are_tagged_for, open_keys, read_owner
 
     if readers.submitter != account_of(secret_key):
         return False
     try:
-        return not are_tagged_for(open_keys(readers, secret_key), readers.submitter)
+        keys = open_keys(readers, secret_key)
     except training.tensors.ArtifactError:  # a proxy reads only the tasks that it has submitted
         return False
+    owner = read_owner(client, task_id, readers)
+    return not are_tagged_for(keys, owner) and _may_tag(secret_key, owner)
+
+
+def _may_tag(secret_key: bytes, owner: bytes) -> bool:
+    """Return whether a secret may vouch for the keys of an owner's task.
+
+    The account may not for its proxy's task. Its box could be a copy, and a rotation would give the proxy those keys.
+    """
+    account = account_of(secret_key)
+    return owner in (account, account + public_key(secret_key))
 
 
 def _advise_on_declined(client: Client, task_id: bytes) -> str:
@@ -129,13 +140,28 @@ def _try_rotation(
     client: Client, sender: Sender, secret_key: bytes, task_id: bytes, without: Collection[bytes]
 ) -> int | None:
     """Add a key to a task, and return how many workers get it; None if another process is adding one right now."""
-    from solvent.ml.privacy.keys import are_tagged_for, make_key, open_keys, public_keys, seal_keys, tag_key
+    from solvent.ml.privacy.keys import (
+        are_tagged_for,
+        make_key,
+        open_keys,
+        public_keys,
+        read_owner,
+        require_owner,
+        seal_keys,
+        tag_key,
+    )
 
-    owner = account_of(secret_key)
-    readers = _require_own_readers(client, owner, task_id)
+    readers = _require_own_readers(client, account_of(secret_key), task_id)
+    owner = read_owner(client, task_id, readers)
+    require_owner(client, task_id, owner, readers.publics)
     accounts = dict.fromkeys(key.account for key in readers.keys)
     remaining = [account for account in accounts if account not in without]
     keys = open_keys(readers, secret_key)
+    if not are_tagged_for(keys, owner) and not _may_tag(secret_key, owner):
+        raise ChainRefused(
+            f"the keys of task 0x{task_id.hex()} were not made for the proxy that submitted it, so it may have copied "
+            "them from another of your tasks; rotate them with that proxy's key, or cancel the task"
+        )
     if len(remaining) < len(accounts) or not are_tagged_for(keys, owner):
         if len(keys) >= MAXIMUM_KEYS:  # the chain would only complain of the boxes' size
             raise ChainRefused(f"the task has reached the limit of {MAXIMUM_KEYS} keys")
@@ -251,7 +277,11 @@ class KeyWatch:
 
     def _rescue_all(self) -> None:
         private_tasks = self._client.items(groups.READERS)
-        untagged = [task_id for task_id, readers in private_tasks if _lacks_tag(readers, self._secret_key)]
+        untagged = [
+            task_id
+            for task_id, readers in private_tasks
+            if _lacks_tag(self._client, task_id, readers, self._secret_key)
+        ]
         for task_id in untagged:
             rescue_task(self._client, self._secret_key, task_id, self._sender)
 

@@ -4,14 +4,14 @@ A worker computes what a task's program says, and publishes the loss. So whoever
 that. Anybody can copy a task's boxes, its roots, and on a fork or after pruning even its id. Three rules keep what a
 worker knows of a private task from serving another:
 
-1. A new job needs keys that are tagged for the task's submitter (`solvent.ml.privacy.keys`).
+1. A new job needs keys that are tagged for the task's owner: its submitter, and its proxy (`solvent.ml.privacy.keys`).
 2. Whatever is decrypted stays in the task's own folder, and never joins the downloads that tasks share.
-3. That folder's key file names the submitter. The folder serves no other task that comes to have the same id.
+3. That folder's key file names the owner. The folder serves no other task that comes to have the same id.
 
 Nor is the node trusted. Specs and programs are checked by their hashes. These are acted on only once a finalized block
 proves them (`solvent.proven`), since an invented one would make the worker publish plaintext:
 
-- a task's readers, or the node could invent a task with copied boxes;
+- a task's readers and owner, or the node could invent a task with copied boxes;
 - its proof, or the node could choose the states that are replayed on the samples;
 - its disputes, whose moves open values;
 - the holders' copy of a state, whose rejection publishes keystream.
@@ -26,7 +26,7 @@ from typing import NamedTuple
 
 from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.ml.privacy.blobs import PlainBlobs, SealedBlobs
-from solvent.ml.privacy.keys import Keys, are_tagged_for, open_keys, public_keys
+from solvent.ml.privacy.keys import Keys, are_tagged_for, open_keys, public_keys, read_owner, require_owner
 from solvent.ml.training.proof import Name, plain_blob_root
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.inputs.accepted_jobs import has_accepted
@@ -41,7 +41,7 @@ from solvent.runtime.pallets.proofs import Proof
 SAMPLES_FILE = "samples"
 """The file in a private task's folder that has its decrypted samples."""
 SUBMITTER_LABEL = "\nsubmitter "
-"""What separates the keys in a key file from the account that they serve."""
+"""What separates the keys in a key file from the owner that they serve."""
 
 
 class UntaggedKeys(ArtifactError):
@@ -49,8 +49,9 @@ class UntaggedKeys(ArtifactError):
 
     def __init__(self, task_id: bytes, submitter: bytes) -> None:
         super().__init__(
-            f"the keys of private task 0x{task_id.hex()} are not tagged for its submitter {to_ss58(submitter)}, so "
-            "they may be copied from another task; its submitter must update Solvent, and run `solvent task keys` on it"
+            f"the keys of private task 0x{task_id.hex()} are not tagged for its submitter {to_ss58(submitter)} and "
+            "the key that signed it, so they may be copied from another task; its submitter must update Solvent, and "
+            "run `solvent task keys` on it with that key"
         )
 
 
@@ -62,11 +63,11 @@ class ReusedTaskId(ArtifactError):
 
 
 class StoredKeys(NamedTuple):
-    """The content of a key file. Releases up to 0.6.0 stored keys unchecked, and without a ``submitter``; `find_keys`
+    """The content of a key file. Releases up to 0.6.0 stored keys unchecked, and without an ``owner``; `find_keys`
     adds it once a finalized block proves it."""
 
     keys: Keys = ()
-    submitter: bytes = b""
+    owner: bytes = b""
 
 
 def find_readers(session: Session, task_id: bytes) -> groups.Readers | None:
@@ -79,7 +80,9 @@ def require_readable(session: Session, task_id: bytes) -> None:
     """Raise `ArtifactError` unless this worker may read a task for a new job, whatever it has cached."""
     readers = find_readers(session, task_id)
     _read_stored(session, task_id, readers)
-    if readers is not None and not _are_submitters(session, open_keys(readers, session.secret_key), readers):
+    if readers is None:
+        return
+    if not _are_owners(session, open_keys(readers, session.secret_key), read_owner(session.chain, task_id, readers)):
         raise UntaggedKeys(task_id, readers.submitter)
 
 
@@ -133,13 +136,13 @@ def find_keys(session: Session, task_id: bytes) -> Keys:
         if not stored.keys:
             raise
         keys = stored.keys
-    if not (stored.submitter or _are_submitters(session, keys, readers) or _is_older_job(session, task_id, stored)):
+    owner = read_owner(session.chain, task_id, readers)
+    if not (stored.owner or _are_owners(session, keys, owner) or _is_older_job(session, task_id, stored)):
         raise UntaggedKeys(task_id, readers.submitter)
-    if stored != StoredKeys(keys, readers.submitter):
+    if stored != StoredKeys(keys, owner):
         require_unserved(session, task_id)
-        owned = (readers.submitter, readers.publics)
-        require_proven(session.chain, groups.READERS, task_id, lambda final: (final.submitter, final.publics) == owned)
-        text = "\n".join(key.hex() for key in keys) + SUBMITTER_LABEL + readers.submitter.hex()
+        require_owner(session.chain, task_id, owner, readers.publics)
+        text = "\n".join(key.hex() for key in keys) + SUBMITTER_LABEL + owner.hex()
         write_atomically(session.folder / task_id.hex() / KEY_FILE, text.encode(), PRIVATE)
     session.secrecy.opened.add(task_id)
     return keys
@@ -172,19 +175,21 @@ def _is_older_job(session: Session, task_id: bytes, stored: StoredKeys) -> bool:
 
     On a voting network its key file must show that: a node can get any job accepted, by calling its task public.
     """
+    if session.chain.read(groups.SIGNERS, task_id) is not None:  # no such release is drawn for it
+        return False
     return has_accepted(session, task_id) and (bool(stored.keys) or is_development_chain(session.chain))
 
 
-def _are_submitters(session: Session, keys: Keys, readers: groups.Readers) -> bool:
-    """Return whether a task's submitter knows these keys: it made them, or has just decrypted them itself."""
-    return are_tagged_for(keys, readers.submitter) or session.account == readers.submitter
+def _are_owners(session: Session, keys: Keys, owner: bytes) -> bool:
+    """Return whether a task's owner knows these keys: it made them, or has just decrypted them itself."""
+    return are_tagged_for(keys, owner) or session.account == owner
 
 
 def read_key_file(folder: Path) -> StoredKeys:
     """Read the key file in a task's folder. Raises `OSError`."""
     try:
-        key_lines, _, submitter = (folder / KEY_FILE).read_text(encoding="ascii").partition(SUBMITTER_LABEL)
-        return StoredKeys(tuple(map(bytes.fromhex, key_lines.split())), bytes.fromhex(submitter))
+        key_lines, _, owner = (folder / KEY_FILE).read_text(encoding="ascii").partition(SUBMITTER_LABEL)
+        return StoredKeys(tuple(map(bytes.fromhex, key_lines.split())), bytes.fromhex(owner))
     except ValueError:  # a damaged file still marks its folder as private
         return StoredKeys()
 
@@ -198,7 +203,7 @@ def _read_stored(session: Session, task_id: bytes, readers: groups.Readers | Non
         if readers is None and task_id in session.secrecy.opened:
             raise ReusedTaskId(folder) from None
         return StoredKeys()
-    if readers is None or stored.submitter not in (b"", readers.submitter):
+    if readers is None or stored.owner not in (b"", read_owner(session.chain, task_id, readers)):
         raise ReusedTaskId(folder)
     if stored.keys and public_keys(stored.keys[:1]) != readers.publics[:1]:
         raise ReusedTaskId(folder)

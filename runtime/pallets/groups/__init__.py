@@ -10,6 +10,7 @@ Storage
 - `GROUPS`: each group's owner and members, by name.
 - `REQUESTS`: pending requests to join a group.
 - `READERS`: the readers and encrypted keys of each private task, from its submission on.
+- `SIGNERS`: the proxy that submitted a private task, if one did.
 
 Calls
 -----
@@ -39,6 +40,6 @@ from solvent.runtime.pallets.groups.readers import (
     ChangeKeys, allowlist, among, enter_readers, is_private, pot_of, require_form, require_key, require_reader,
 )
 from solvent.runtime.pallets.groups.storage import (
-    GROUPS, MAXIMUM_BOX, MAXIMUM_MEMBERS, PALLET, READERS, REQUESTS, Group, KeysOutdated, Readers, Request, SealedKeys,
-    is_name,
+    GROUPS, MAXIMUM_BOX, MAXIMUM_MEMBERS, PALLET, READERS, REQUESTS, SIGNERS, SIGNERS_SINCE, Group, KeysOutdated,
+    Readers, Request, SealedKeys, is_name,
 )

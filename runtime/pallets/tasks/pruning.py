@@ -131,7 +131,7 @@ def _prune(state: State, task_id: bytes, task: Task) -> None:
         )
         TASKS.put(state, task_id, replace(task, turn=task.turn + 1, excluded=(), reviewers=(), payments=rewards))
         return
-    for stored in (TASKS, NAMES, NEEDS, OPTIONS, groups.READERS):
+    for stored in (TASKS, NAMES, NEEDS, OPTIONS, groups.READERS, groups.SIGNERS):
         stored.delete(state, task_id)
 
 

@@ -59,7 +59,7 @@ def test_honest_workers_keep_them_in_further_games(seed: int) -> None:
 def test_workers_that_accept_copied_keys_are_noticed(part: str, secret: str, monkeypatch: pytest.MonkeyPatch) -> None:
     strategy = Strategy(1, PRIVATE, (Tactic("copy", how=f"{part} with copied boxes", trigger="Settled"),))
     assert not list_faults(strategy)
-    monkeypatch.setattr("solvent.ml.workers.inputs.private_tasks._are_submitters", lambda *_: True)
+    monkeypatch.setattr("solvent.ml.workers.inputs.private_tasks._are_owners", lambda *_: True)
     assert list_faults(strategy) == {(LEAK, secret)}
 
 
