@@ -158,7 +158,8 @@ The [glossary](glossary.md) has more.
 - An *attempt* is one solver's try at a task. The solver reports its step and loss in *heartbeats*. At the end, it posts
   a *proof*: the hashes (*state roots*) of its checkpoints. A *segment* is the steps between two checkpoints.
   A segment's *update* is the total change that those steps make to the tensors of the model and the optimizer.
-- In an *audit*, a verifier replays some segments. The proof can then still be disputed during the *challenge window*.
+- In an *audit*, a verifier replays all segments or a sample. The proof can then still be disputed during the
+  *challenge window*.
   A challenger posts only a hash at first, its *commitment*, and reveals the challenge afterwards, in the *hearing*.
 - In a *dispute*, a *challenger* and a *defender* take turns (*moves*) to bisect a computation. The chain executes the
   last few scalar operations. A claim that loses is *refuted*, and a proof that the chain discards is *voided*.

@@ -24,7 +24,7 @@ Terms
   `state.State` is the chain's storage instead.
 - A *segment* is the steps between two *checkpoints*; segment 0 is the initialisation. A *proof* lists the checkpoints'
   Merkle roots.
-- An *audit* is one verifier's replay of some segments, and a *board* holds a proof's audits. A *witness* commits to
+- An *audit* is one verifier's replay of its segments, and a *board* holds a proof's audits. A *witness* commits to
   state roots from inside those segments, which shows that the verifier replayed them.
 - In the *challenge window* after the audits, a *challenger* can commit to a *dispute*, which it opens in the *hearing*.
   The *defender* is whoever made the disputed claim.

@@ -74,6 +74,8 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     session.copy_watch.require_alone(role, record.jobs if record else ())
     supply = session.compute.supply
     offer = _fit_to_cluster(session, supply, _fit_default_bond(session, role, offer))
+    if session.chain.read(system.RUNTIME_VERSION) < consent.TOLERANT_CONSENT_SINCE:  # it draws everybody for those
+        offer = replace(offer, tolerant=False)
     terms = _build_terms(session, role, offer)
     session.metrics.terms = terms
 
@@ -91,10 +93,11 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
 
     offer = _pause_without_hardware(session, supply, record, offer)
     limits = _limits_to_state(session, role)
-    own = (terms, _get_limits(session), offer.price, offer.capacity)
+    own = (terms, _get_limits(session), offer.price, offer.capacity, offer.tolerant)
     is_overwriting = False
     if record is not None and record.bond and record.capacity:
-        on_chain = (_read_terms(session, role), None if limits else own[1], record.price, record.capacity)
+        asked = (record.price, record.capacity, _has_opted_in(session, role))
+        on_chain = (_read_terms(session, role), None if limits else own[1], *asked)
         is_overwriting = session.copy_watch.is_foreign(own, on_chain)
         if is_overwriting and not session.copy_watch.may_overwrite(role, record.jobs):
             return record
@@ -244,11 +247,13 @@ def _state_terms(session: Session, terms: workers.SetTerms) -> None:
     session.log.event("terms_stated", max_stake=max_stake, private=terms.private, gflops=round(gflops, 2))
 
 
+def _has_opted_in(session: Session, role: str) -> bool:
+    return session.chain.read(workers.TOLERATES, (session.account, role)) is not None
+
+
 def _state_tolerance(session: Session, role: str, takes: bool) -> None:
     """Put on chain whether the worker takes tolerant tasks, unless the chain has that."""
-    if session.chain.read(system.RUNTIME_VERSION) < consent.TOLERANT_CONSENT_SINCE:
-        return
-    if (session.chain.read(workers.TOLERATES, (session.account, role)) is not None) != takes:
+    if _has_opted_in(session, role) != takes:
         session.call("workers", workers.TakeTolerant(role, takes))
         session.log.event("tolerant_taken" if takes else "tolerant_refused")
 

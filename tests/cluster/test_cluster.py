@@ -50,7 +50,7 @@ def join(market: Market, machines: Dask, tmp_path: Path) -> Iterator[Join]:
         session = market.session(name, kind.__name__.lower())
         cluster = Cluster(machines.address, Storage(url) / name.strip("/"), session.log)
         stack.enter_context(cluster.running())
-        return market._join(name, kind(replace(session, cluster=cluster), Offer(10, BOND, 2)))
+        return market._join(name, kind(replace(session, cluster=cluster), Offer(10, BOND, 2, tolerant=True)))
 
     with ExitStack() as stack:
         yield join

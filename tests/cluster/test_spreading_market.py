@@ -63,7 +63,8 @@ def join(
         cluster = SpreadingCluster(machines.address, Storage(str(tmp_path / "shared")), session.log, max_memory=2**30)
         stack.enter_context(cluster.running())
         market.verifier("//Verifier1")
-        solver = Solver(replace(session, cluster=cluster), Offer(10, BOND, 2), solver_strategy(strategy))
+        offer = Offer(10, BOND, 2, tolerant=True)
+        solver = Solver(replace(session, cluster=cluster), offer, solver_strategy(strategy))
         return market._join("//Solver1", solver)
 
     with ExitStack() as stack:

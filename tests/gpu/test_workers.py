@@ -66,7 +66,7 @@ def training_bytes() -> int:
 
 def join(market: Market, device: str = "cuda", name: str = "//Solver1", kind: Any = Solver) -> Any:
     session = replace(market.session(name, kind.__name__.lower()), device=device)
-    return market._join(name, kind(session, Offer(10, BOND)))
+    return market._join(name, kind(session, Offer(10, BOND, tolerant=True)))
 
 
 def capacity(market: Market) -> int:

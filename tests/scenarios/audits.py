@@ -38,7 +38,7 @@ class Audit:
         self.market = Market(folder)
         session = self.market.session("//Verifier1", "verifier")
         self.session = replace(session, jobs=Slots(slots, session.log), cluster=open_cluster(session.log))
-        self.verifier = self.market._join("//Verifier1", Verifier(self.session, Offer(10, BOND, 2)))
+        self.verifier = self.market._join("//Verifier1", Verifier(self.session, Offer(10, BOND, 2, tolerant=True)))
         self.market.solver("//Solver1", **solver)
         self.task_id = self.market.submit(task or tiny_task())
         self.market.run(lambda: "audit_accepted" in self.session.log.names())

@@ -11,6 +11,8 @@ import pytest
 from solvent.amounts import format_amount
 from solvent.cli.worker.status import read_eligibilities
 from solvent.client import Client
+from solvent.default_bonds import DEFAULT_BONDS
+from solvent.ml.submitter.matching.market import find_obstacle
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, explain_allowlist_shortage
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.service.session import HasLeft
@@ -18,9 +20,10 @@ from solvent.ml.workers.solver import Solver
 from solvent.rpc.views.workers import list_eligibilities
 from solvent.runtime import codec
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import workers
+from solvent.runtime.pallets import tasks, workers
+from solvent.runtime.pallets.tasks.reserves import NO_RESERVES
 from tests.scenarios.market import BOND, Market
-from tests.scenarios.tiny import tiny_task
+from tests.scenarios.tiny import tiny_task, tolerant_task
 from tests.support.chain import account
 
 WHO = "//Solver1"
@@ -65,6 +68,32 @@ def test_a_paused_worker_whose_owner_has_left_does_not_resume(market: Market) ->
     market.chain.chain.submit(WHO, workers.SetAsk("solver", 10, 0))
     with pytest.raises(HasLeft):
         solver.turn()
+
+
+def test_a_tolerant_task_waits_for_a_solver_that_opts_in(market: Market) -> None:
+    solver = join(market, Offer(10, BOND))
+    name = market.submit(tolerant_task("bf16", 100_000_000))
+    market.run_until(name, "pooled")
+    market.play(lambda: False, 10)
+    task = market.task(name)
+    (standing,) = list_eligibilities(market.chain.chain.state, account(WHO))
+    assert (task.status, task.solver) == ("pooled", b"")
+    assert "has not opted in (--tolerant-tasks)" in standing.passed_by(market.chain.chain.state, name)
+    needs = task.spec, task.estimate, NO_RESERVES, tasks.FOOTPRINTS.get(market.chain.chain.state, name)
+    assert "solver: it needs 1, and 0 would take a tolerant task" in find_obstacle(cast(Client, market.chain), *needs)
+
+    solver.offer = replace(solver.offer, tolerant=True)
+    assert market.run_until(name, "assigned", "training", "proved").solver == account(WHO)
+    assert solver.session.log.names().count("tolerant_taken") == 1
+
+
+def test_a_default_bond_is_posted_once_and_never_raised(market: Market) -> None:
+    join(market, Offer(10, BOND // 4, has_default_bond=True))
+    key = account(WHO), workers.SOLVER
+    assert market.chain.read(workers.WORKERS, key).bond == DEFAULT_BONDS[workers.SOLVER]
+    market.chain.chain.submit(WHO, workers.Unbond(workers.SOLVER, DEFAULT_BONDS[workers.SOLVER] // 2))
+    Solver(market.session(WHO, "solver"), Offer(10, BOND, has_default_bond=True)).turn()
+    assert market.chain.read(workers.WORKERS, key).bond == DEFAULT_BONDS[workers.SOLVER] // 2
 
 
 def test_terms_are_stated_once_and_explain_why_a_task_went_to_others(market: Market) -> None:

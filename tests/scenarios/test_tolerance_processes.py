@@ -45,7 +45,8 @@ class NodeWithWorkers:
 
     def start(self, name: str, role: str, *options: str) -> Child:
         common = ("--url", self.client.url, "--work-dir", str(self.folder / "workers"), "--log-format", "json")
-        return self.processes.start(name, "worker", role, "--from", f"//{name.title()}", *common, *options)
+        consent = () if role == "whistleblower" else ("--tolerant-tasks",)
+        return self.processes.start(name, "worker", role, "--from", f"//{name.title()}", *common, *consent, *options)
 
     def submit(self, tiny: TinyTask) -> bytes:
         seed = derive_seed("//Submitter")

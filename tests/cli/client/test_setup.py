@@ -68,10 +68,10 @@ def test_a_worker_gets_a_capped_proxy_and_a_new_one_after_it_is_revoked(tmp_path
         run(client.url, "setup", "account", owner)
         out.write_text(owner.read_text())  # as it was left before the runtime had proxies
         first, account = set_up(), public_key(read_secret(f"@{owner}"))
-        assert [(one.key, one.cap) for one in list_proxies(client, account)] == [(first, 1000 * TOKEN)]
+        assert [(one.key, one.cap) for one in list_proxies(client, account)] == [(first, 2000 * TOKEN)]
         assert set_up() == first != account
-        risk = run(client.url, "setup", "worker", "solver", owner, "--out", out, "--bond", 1500)["risk"]
-        assert (risk["total"], risk["capped"]) == (str(1000 * TOKEN), True), "the proxy keeps its cap"
+        risk = run(client.url, "setup", "worker", "solver", owner, "--out", out, "--bond", 2500)["risk"]
+        assert (risk["total"], risk["capped"]) == (str(2000 * TOKEN), True), "the proxy keeps its cap"
         run(client.url, "proxy", "remove", to_ss58(first), "--from", f"@{owner}")
         assert set_up() == find_worker_key(client, account) != first
 

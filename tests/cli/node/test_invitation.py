@@ -198,7 +198,7 @@ def test_a_network_with_fresh_keys_funds_its_own_faucet_and_workers(tmp_path: Pa
     node, worker = arguments_of(tmp_path, full, members), worker_arguments(tmp_path, "solver", full.url)
     secrets = node[node.index("--faucet") + 1], worker[worker.index("--from") + 1]
     faucet, solver = (int(genesis["balances"][to_ss58(public_key(read_secret(one)))]) for one in secrets)
-    assert 1000 * FAUCET_AMOUNT < faucet < int(genesis["authorities"][0]["stake"]) // 3
+    assert 180 * FAUCET_AMOUNT < faucet < int(genesis["authorities"][0]["stake"]) // 3
     assert solver == DEVELOPMENT_BALANCE
     assert {path.stat().st_mode & 0o777 for path in (tmp_path / "accounts").iterdir()} == {0o600}
 

@@ -68,10 +68,10 @@ def test_a_proxy_cannot_register_with_a_bond_above_its_cap(url: str, tmp_path: P
     out = tmp_path / "worker.proxy"
     adding = ["add", "--from", "//Dave", "--kind", "worker", "--cap", "300", "--out", str(out), "--url", url]
     assert CliRunner().invoke(proxy.command, adding).exit_code == 0
-    _, found = run_check("--from", f"@{out}", "--url", url)
+    _, found = run_check("--from", f"@{out}", "--url", url, "--bond", "1000")
     assert found["money"]["found"] == "a bond of 1,000 SOLV is above the proxy's cap of 300 SOLV"
-    _, found = run_check("--from", f"@{out}", "--url", url, "--bond", "300")
-    assert found["money"]["ok"]
+    _, found = run_check("--from", f"@{out}", "--url", url)
+    assert found["money"]["ok"], "the default bond stays within the cap"
     assert "at most the proxy's cap of 300 SOLV" in found["risk"]["found"]
 
 

@@ -32,7 +32,7 @@ def url(tmp_path_factory: pytest.TempPathFactory, home: None) -> Iterator[str]:
     fast_chain = ("--chain", str(folder / "genesis.json"), "--block-time", "0.2")
     with ChildProcesses(folder / "logs") as processes, connect_to_new_node(processes, folder, *fast_chain) as client:
         for role in ("solver", "verifier"):
-            options = ("--url", client.url, "--work-dir", str(folder / "workers"))
+            options = ("--url", client.url, "--work-dir", str(folder / "workers"), "--tolerant-tasks")
             processes.start(role, "worker", role, "--from", f"//{role.title()}", *options)
         wait(lambda: len(list(client.items(workers.WORKERS))) == 2, log=processes.children["solver"].tail)
         yield client.url

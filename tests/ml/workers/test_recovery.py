@@ -283,7 +283,7 @@ def test_a_task_whose_folder_is_unusable_stops_no_other(market: Market, name: st
 def test_a_restarted_worker_reserves_what_it_owes_before_any_job(market: Market, name: str, role: Any) -> None:
     task_id = market.await_window(market.begin())
     before = market.workers[name].session.reservations._needs[task_id]
-    build = partial(role, offer=Offer(market.price, 50_000 * TOKEN))
+    build = partial(role, offer=Offer(market.price, 50_000 * TOKEN, tolerant=True))
     worker = market.enrol(name, role.__name__.lower(), build, limits=Limits(memory=2**20, disk=2**20))
     market.hold_jobs(name, lambda job, _: job.startswith(task_id))
     market.step()
