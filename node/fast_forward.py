@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from solvent.runtime.pallets import proofs, system, tasks
-from solvent.runtime.pallets.proofs.board import is_quiet, is_unaudited
+from solvent.runtime.pallets.proofs.board import is_quiet
 from solvent.runtime.pallets.proofs.storage import ACCEPTED, SEALED, WINDOW
 from solvent.runtime.pallets.tasks.storage import AUDITING, POOLED, PROVED
 from solvent.runtime.parameter_migration import WINDOW_BLOCKS
@@ -46,7 +46,9 @@ def _is_window_unneeded(
 ) -> bool:
     """Return whether a task is in a challenge window that nobody needs, and that ends after a clock ``height``."""
     board = proofs.AUDITS.get(state, task_id)
-    if board is None or board.phase != WINDOW or board.window <= height or not is_quiet(board) or is_unaudited(board):
+    if board is None or board.phase != WINDOW or board.window <= height or not is_quiet(board):
+        return False
+    if not proofs.list_passes(board):  # only on runtime 7
         return False
     if tasks.options_of(state, task_id).challenge_blocks:
         return False

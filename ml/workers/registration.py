@@ -18,7 +18,7 @@ from solvent.ml.workers.service.renewal import renew_when_due
 from solvent.ml.workers.service.session import CallFailed, Chain, HasLeft, Session
 from solvent.proxies import find_proxy
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import system, tasks, workers
+from solvent.runtime.pallets import proofs, system, tasks, workers
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.tasks.speed import speed_in_gas, speed_in_operations
@@ -355,12 +355,14 @@ def refresh_registration(session: Session, role: str, offer: Offer) -> tuple[byt
     renew_when_due(session, role)  # first, since the calls below may be outbid or unaffordable
     record = _register_or_continue(session, role, offer)
     session.metrics.record = record
-    session.prefetch(tasks.TASKS, record.jobs)
-    session.prefetch(workers.LOCKS, ((session.account, task_id) for task_id in record.jobs))
-    session.hold(record.jobs)
-    for task_id in session.metrics.note_jobs(record.jobs):
+    # A task that has waited a week for verifiers locks no stake, but pays only if its claims are still defended.
+    jobs = (*record.jobs, *(session.chain.read(proofs.UNSTAKED, (session.account, role)) or ()))
+    session.prefetch(tasks.TASKS, jobs)
+    session.prefetch(workers.LOCKS, ((session.account, task_id) for task_id in jobs))
+    session.hold(jobs)
+    for task_id in session.metrics.note_jobs(jobs):
         report_end(session, task_id)
-    return record.jobs
+    return jobs
 
 
 def _register_or_continue(session: Session, role: str, offer: Offer) -> Worker:

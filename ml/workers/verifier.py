@@ -34,6 +34,7 @@ from solvent.runtime.pallets import disputes, profiles, proofs, reports, tasks, 
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
 from solvent.runtime.pallets.profiles.storage import AT_WORK
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
+from solvent.runtime.pallets.proofs.shares import count_shares
 from solvent.runtime.pallets.proofs.storage import (
     ACCEPTED,
     ACCUSING,
@@ -347,8 +348,10 @@ class Verifier(HasStrategy):
         if not shares or read(ROUNDS, RoundKey(task_id, board.attempt, audit_index)) is not None:
             return False
         worker = read(workers.WORKERS, (account, ROLE))
-        extra_stake = task.estimate.verifier_lock
-        stake = read(workers.LOCKS, (account, task_id)).amount + extra_stake
+        lock = read(workers.LOCKS, (account, task_id))
+        staked = lock.amount if lock else 0  # after a week it has none, and locks that of every share again
+        stake = (staked or task.estimate.verifier_lock * count_shares(task.spec, audit)) + task.estimate.verifier_lock
+        extra_stake = stake - staked
         max_stake = self.offer.max_stake
         if worker.bond - worker.locked < extra_stake:
             return False

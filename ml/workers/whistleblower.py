@@ -39,7 +39,7 @@ from solvent.ml.workers.tolerant.profiling import is_profile_in_window, question
 from solvent.proven import read_task
 from solvent.runtime.pallets import profiles, proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs import Board, Proof
-from solvent.runtime.pallets.proofs.board import LIVE_STATUSES, is_quiet, is_unaudited
+from solvent.runtime.pallets.proofs.board import LIVE_STATUSES, is_quiet
 from solvent.runtime.pallets.proofs.rewards import compute_winner_share
 from solvent.runtime.pallets.proofs.storage import PASSED, REVEALING, WINDOW
 from solvent.runtime.pallets.tasks import Task, first_segment, segment_count
@@ -317,10 +317,9 @@ class Whistleblower(HasStrategy):
 
     def _choose_segments(self, task_id: bytes, task: Task, board: Board) -> tuple[list[int], list[int]]:
         """Return the segments that were audited (of a full audit, the samples), and those with random others."""
-        unaudited = board.required if is_unaudited(board) else ()
         options = read_options(self.session, task_id)
         checked = (proofs.checked_segments(task.spec, options, audit) for audit in board.audits)
-        audited = sorted(set(unaudited).union(*checked))
+        audited = sorted({segment for segments in checked for segment in segments})
         return audited, [*audited, *self._draw_extra(task_id, task, audited)]
 
     def _draw_extra(self, task_id: bytes, task: Task, audited: list[int]) -> list[int]:

@@ -51,7 +51,8 @@ def result_of(state: State, task_id: bytes, task: Task) -> ResultJson | None:
     board = proofs.AUDITS.get(state, task_id)
     result = proofs.RESULTS.get(state, task_id)
     if result is None and proof is not None and board is not None:
-        result = proofs.Result(proof.manifest, not proofs.is_unaudited(board))
+        audited = proofs.is_fully_audited(task.spec, tasks.options_of(state, task_id), proofs.list_passes(board))
+        result = proofs.Result(proof.manifest, audited)
     return None if result is None else {"manifest": hex_of(result.manifest), "audited": result.audited}
 
 

@@ -33,7 +33,7 @@ from solvent.runtime.pallets.tasks import Task
 
 CERTIFIED = "`solvent task result --folder DIR` and `solvent verify DIR --replay all`"
 OWN_AUDIT = (
-    "No verifier has passed it yet. If none comes, its submitter is drawn, provided that it runs `solvent worker "
+    "It still lacks a verifier. If none comes, its submitter is drawn, provided that it runs `solvent worker "
     "verifier` with its own account."
 )
 ATTEMPT = "attempt"
@@ -320,7 +320,7 @@ class Verification(Whistleblower):
             self._end(task, VerificationStatus.INCOMPLETE, f"{scope} {obstacle}")
             return
         yield from self._notify_once(scope)
-        if board.phase == SEARCHING and proofs.is_unaudited(board) and find_readers(self.session, self.task_id):
+        if board.phase == SEARCHING and find_readers(self.session, self.task_id):
             yield from self._notify_once(OWN_AUDIT)
         if board.phase == WINDOW and not self._has_checked(self.task_id, task):
             self._check(ProvedTask(self.task_id, task, proof), board)

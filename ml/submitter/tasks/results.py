@@ -577,5 +577,5 @@ def is_audited(client: Client, task_id: bytes) -> bool:
     board = client.read(proofs.AUDITS, task_id)
     result = client.read(proofs.RESULTS, task_id)
     if board is not None:
-        return not proofs.is_unaudited(board)
+        return bool(proofs.list_passes(board))
     return result is not None and result.audited  # the board is pruned

@@ -29,7 +29,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system
-from solvent.runtime.pallets.proofs.appointments import MAXIMUM_BOARD
+from solvent.runtime.pallets.proofs.search import MAXIMUM_BOARD
 from solvent.runtime.pallets.tasks import TOLERANT, Task, TaskSpec, segment_count
 from solvent.runtime.pallets.tasks.pricing import count_audited
 from solvent.runtime.vm.tolerance import judge_figures

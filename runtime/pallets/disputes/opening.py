@@ -4,7 +4,8 @@ A *commitment* is the hash of the segment, a salt and the challenger's account. 
 useless to others. It is made while the challenge window is open, and revealed in the hearing after that. So nobody can
 see a challenge and join it, and nobody gains by being earlier than others. A commitment holds the bond of a dispute and
 must be revealed in time, or the bond is lost. It keeps the task from settling meanwhile. Verifiers need none: they
-were drawn for their segments, and their own verdict names those that failed.
+were drawn for their segments, and their own verdict names those that failed. Nor does the submitter before the window,
+which never opens while verifiers are missing.
 """
 
 from __future__ import annotations
@@ -72,7 +73,7 @@ class Reveal(Record):
 
 
 class Open(Record):
-    """Dispute a segment that this account's own verdict failed."""
+    """Dispute a segment that this account's own verdict failed or, before the challenge window, one of its own task."""
 
     task: Hash
     """The task's id."""
@@ -204,7 +205,7 @@ def end_commitment(ctx: Context, number: int, found: Commitment, revealed: bytes
 
 @PALLET.call(weight=CALLS["disputes.open"], operational=may_open, name="open", load=weigh_open)
 def call_open(ctx: Context, origin: AccountId, args: Open) -> None:
-    """Open a dispute after one's own failing verdict. Everybody else must commit first."""
+    """Open a dispute after one's own failing verdict, or as the submitter before the window. Others commit first."""
     begin(ctx, args.task, args.segment, origin, committed=False)
 
 

@@ -23,6 +23,7 @@ item                                           holds
 `POOLS`, `SHORTAGES`, `MILESTONES`             the stake that verifiers were drawn from, and waits for more
 `SETTLEMENTS`, `SETTLEMENT_HASHES`, `RESULTS`  the records of settled tasks
 `ORIGINS`, `FOOTINGS`                          which tasks a task starts from, and whether they settled
+`SEARCH_RECORDS`, `UNSTAKED`                   verifiers that may return, and stakes unlocked after a week
 `APPOINTMENTS`, `SEARCHES`, `REVELATIONS`      deadline queues
 `SILENCE_CHECKS`                               when to look whether a verifier has fallen silent
 =============================================  ============================================================
@@ -61,6 +62,7 @@ drawn, opened, called, failed        replaced   the verifier misses its deadline
 opened                               replaced   it falls silent, and another can audit (`silence`)
 disputing                            replaced   it loses its dispute, and is slashed
 any with a report, witness or pass   replaced   that is refuted or not defended, and it is slashed
+replaced                             drawn      it was not refuted, and nobody else qualifies (`search`)
 any with a passing verdict           voided     the proof is voided over a segment that it passed
 ===================================  =========  ===================================================
 
@@ -70,10 +72,9 @@ Phases of a board (`BoardPhase`)
 from                   to         when
 =====================  =========  =======================================================================
 (new)                  searching  `register`
-searching              auditing   all verifiers are drawn, the search gives up, or the solver loses
+searching              auditing   all verifiers are drawn, or the solver loses
 any but void and done  searching  a verifier is replaced, unless the solver has lost
-auditing               searching  a verifier of a full audit passes while a share is open
-auditing               window     every audit is decided (`board.advance`)
+auditing               window     every audit has passed (`board.advance`)
 window                 hearing    it ends with open commitments, disputes or demands, or the solver loses
 window, hearing        done       it ends with nothing refuted, and no bet on a witness; the task settles
 window, hearing        revealing  it ends with nothing refuted, but a witness has bets (jackpot pallet)
@@ -90,8 +91,8 @@ When a verifier misses a deadline
    (`Estimate.verifier_fee`). The fine goes to the treasury, and the rest of its stake is unlocked. One that never
    accepted may also be paused, so that it is not drawn again (`tasks.accounting.fine_worker`).
 2. Another verifier is drawn, unless the solver has already lost. The solver loses only time.
-3. If the search finds nobody, the proof continues with the audits that it has. With none, it stays open for longer,
-   and then settles as unaudited unless it is refuted (`board.is_unaudited`).
+3. If nobody else qualifies, the verifier may be drawn again (`search`). The search never ends, and the proof does not
+   settle without it. After a week, its stakes are unlocked (`overdue`).
 
 ======  ===========================  =========================  ==============
 status  missed call                  fine (`MarketParameters`)  on the presets
@@ -143,6 +144,7 @@ The other modules
 module                                subject
 ====================================  =============================================================
 `board`, `events`                     the transitions above, and their events
+`search`, `overdue`                   absent verifiers, and proofs that find none for a week
 `draw`                                which segments a verifier replays
 `witness`, `rewards`                  witnesses, forced errors, and the size of jackpots
 `challenges`, `demands`, `reporting`  how disputes, demands and reports change a board
@@ -157,7 +159,7 @@ module                                subject
 # fmt: off
 from solvent.runtime.pallets.proofs.appointments import process_appointments
 from solvent.runtime.pallets.proofs.board import (
-    LIVE_STATUSES, delivery_wait, find_audit, forcing_beacon, is_live, is_unaudited, require_board,
+    LIVE_STATUSES, delivery_wait, find_audit, forcing_beacon, is_fully_audited, is_live, list_passes, require_board,
 )
 from solvent.runtime.pallets.proofs.calls import AcceptAudit, Decline, OpenWitness, RegisterProof, SubmitVerdict
 from solvent.runtime.pallets.proofs.challenges import (
@@ -178,8 +180,11 @@ from solvent.runtime.pallets.proofs.lineage import (
     ORIGINS, Footing, Origin, Shared, StartTraced, TraceStart, WrongOrigin, find_end, find_footing,
 )
 from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, Loss, LossKey, share_of
+from solvent.runtime.pallets.proofs.migration import AUDITED_SINCE, resume_searches
+from solvent.runtime.pallets.proofs.overdue import UNSTAKED, staked_blocks
 from solvent.runtime.pallets.proofs.pools import MILESTONES, POOLS, SHORTAGES, DrawnPool, Shortage
 from solvent.runtime.pallets.proofs.sampling import OpenSample, SegmentWitness, TakeShare, is_share_offered
+from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, Search
 from solvent.runtime.pallets.proofs.shares import checked_segments, list_open_shares, list_shares
 from solvent.runtime.pallets.proofs.silence import replace_silent_verifiers
 from solvent.runtime.pallets.proofs.storage import (

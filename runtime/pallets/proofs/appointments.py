@@ -6,7 +6,8 @@ concludes proofs whose disputes have ended. Start at `process_appointments`.
 
 from __future__ import annotations
 
-from itertools import chain
+from collections.abc import Collection, Sequence
+from itertools import chain, islice
 
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.deadlines import Cursor
@@ -18,22 +19,22 @@ from solvent.runtime.pallets.proofs.board import (
     begin_hearing,
     count_missing,
     end_window,
+    find_audit,
     forcing_beacon,
     is_doomed,
     is_live,
     is_quiet,
-    is_unaudited,
     put_audit,
     refresh_status,
     replace_verifier,
     require_segments,
-    search_blocks,
     watch_verifier,
 )
-from solvent.runtime.pallets.proofs.draw import draw_segments
-from solvent.runtime.pallets.proofs.events import AuditOpened, SearchEnded, VerifierDrawn, WitnessCalled
+from solvent.runtime.pallets.proofs.events import AuditOpened, VerifierDrawn, WitnessCalled
+from solvent.runtime.pallets.proofs.overdue import release_stakes, staked_blocks
 from solvent.runtime.pallets.proofs.pools import Shortage, apply_wait, is_wait_over, note_pool
-from solvent.runtime.pallets.proofs.rewards import offered_jackpot
+from solvent.runtime.pallets.proofs.rewards import offered_jackpot, pay_pot_for
+from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, list_vacant_places, note_overwritten, search_of
 from solvent.runtime.pallets.proofs.shares import list_open_shares, shuffle_shares
 from solvent.runtime.pallets.proofs.storage import (
     ACCEPTED,
@@ -45,7 +46,6 @@ from solvent.runtime.pallets.proofs.storage import (
     FAILED,
     OPENED,
     PALLET,
-    PASSED,
     PROOFS,
     QUIET,
     REPLACED,
@@ -60,12 +60,14 @@ from solvent.runtime.pallets.proofs.storage import (
 from solvent.runtime.pallets.proofs.verdicts import conclude
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, FOLLOW_UP, OPEN_SAMPLE, OPEN_WITNESS, REPLAY
+from solvent.runtime.pallets.tasks.eligibility import Reason
 from solvent.runtime.pallets.tasks.pool import draw_budget
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
-MAXIMUM_BOARD = 64
-"""The most audits of one proof, including replaced ones."""
+RETURN_BACKOFF = 4
+"""After a draw of absent verifiers, the next one waits for the search's age divided by this. So one that always
+declines is drawn about 40 times in the first week, and three more times whenever the age doubles."""
 OWED = {DRAWN: ACCEPT_AUDIT, OPENED: REPLAY, CALLED: OPEN_WITNESS, FAILED: FOLLOW_UP}
 """Status of an audit -> the verifier's duty in it, which names the fine for missing its deadline."""
 
@@ -233,7 +235,7 @@ def _call_for_witness(ctx: Context, appointment: Appointment, board: Board, audi
 
 
 def _search(ctx: Context, appointment: Appointment, task: Task, board: Board, market: MarketParameters) -> None:
-    """Draw the missing verifiers. If too few are found, schedule another draw, or in the end do without them."""
+    """Draw the missing verifiers. If too few are found, schedule another draw: the search never gives up."""
     identity = encode((appointment.task, appointment.attempt, len(board.audits)))
     beacon = system.beacon(ctx.state, board.since, b"verifiers", identity)
     if beacon is None:
@@ -243,7 +245,7 @@ def _search(ctx: Context, appointment: Appointment, task: Task, board: Board, ma
     # come before an accomplice, or cause a wait to get another draw.
     randomness = beacon + ctx.output
     verifiers = find_verifiers(ctx, appointment.task, task, board)
-    pool = count_pool(verifiers, board, randomness)
+    pool = count_pool(ctx.state, appointment.task, verifiers, board, randomness)
     options = tasks.options_of(ctx.state, appointment.task)
     if count_missing(task, board, options):
         shortage = apply_wait(ctx, appointment.task, task, pool, verifiers.required_stake(pool))
@@ -251,29 +253,73 @@ def _search(ctx: Context, appointment: Appointment, task: Task, board: Board, ma
             _wait_for_pool(ctx, appointment, board, shortage, market)
             return
     board_before_draw = board
-    board = _draw_verifiers(ctx, appointment.task, task, board, verifiers, randomness)
+    drawn = verifiers.draw(randomness, _count_wanted(ctx.state, appointment.task, task, board))
+    board = _seat_verifiers(ctx, appointment.task, board, verifiers, drawn, randomness)
     # A share that a draw leaves open goes to one of those who were drawn earlier.
     may_be_taken = options.full_audit and _count_active(board_before_draw) and count_missing(task, board, options)
-    if len(board.audits) > len(board_before_draw.audits) or may_be_taken:
+    if drawn or may_be_taken:
         note_pool(ctx.state, appointment.task, board_before_draw, pool)
-    task = refresh_status(ctx, task, board)
+    if count_missing(task, board, options) and _may_absent_return(ctx, appointment.task, board, pool):
+        board = _draw_absent(ctx, appointment.task, task, board, randomness)
+    task = refresh_status(ctx, tasks.require_task(ctx.state, appointment.task), board)
+    if is_quiet(board) and _is_late(ctx, appointment.task, board):
+        board = release_stakes(ctx, appointment.task, task, board)
 
-    missing = count_missing(task, board, options)
-    waited = ctx.clock - board.begun
-    has_room = len(board.audits) < MAXIMUM_BOARD or options.full_audit  # to take over a share needs no new audit
-    if missing and waited < search_blocks(market, task, board) and has_room:
-        _search_again(ctx, appointment, replace(board, since=tasks.next_draw(ctx, market, waited)))
+    if count_missing(task, board, options):
+        _search_again(ctx, appointment, replace(board, since=_next_draw(ctx, appointment.task, board, market)))
         return
-
-    if missing:
-        passed = sum(audit.status == PASSED for audit in board.audits)
-        ctx.deposit(SearchEnded(task=appointment.task, passed=passed, wanted=task.spec.verifiers))
-    if missing == task.spec.verifiers:  # nobody audits, so whistleblowers get the states of one audit for free
-        drawn = draw_segments(randomness, tasks.segment_count(task.spec), task.spec.audits)[1:]
-        board = replace(board, required=tuple(sorted({*board.required, *drawn})))
     board = replace(board, phase=AUDITS_RUN)
     AUDITS.put(ctx.state, appointment.task, board)
     advance(ctx, appointment.task, task, board)
+
+
+def _next_draw(ctx: Context, task_id: bytes, board: Board, market: MarketParameters) -> int:
+    """Return the block whose beacon repeats a draw. The backoff has no limit, so an endless search costs ever less.
+
+    A draw also follows the end of the first week, which unlocks the solver's stake.
+    """
+    since = tasks.next_draw(ctx, market, ctx.clock - board.begun)
+    week_end = search_of(ctx.state, task_id, board).begun + staked_blocks(system.parameters(ctx.state))
+    return min(since, max(week_end, ctx.number)) if ctx.clock < week_end else since
+
+
+def _is_late(ctx: Context, task_id: bytes, board: Board) -> bool:
+    """Return whether a search has looked long enough for verifiers that are free, and can lock the full stake.
+
+    Each replacement starts that time again, until absent verifiers are drawn: they could keep it from ever ending.
+    """
+    search = search_of(ctx.state, task_id, board)
+    begun = search.begun if search.next_return else board.begun
+    return ctx.clock - begun >= workers.parameters(ctx.state).verifier_search_blocks // 2 or is_wait_over(ctx, task_id)
+
+
+def _may_absent_return(ctx: Context, task_id: bytes, board: Board, pool: tasks.Pool) -> bool:
+    """Return whether absent verifiers may fill the seats that a draw from this pool has left.
+
+    An earlier draw must have failed too, so that a verifier that has passed can take an open share first. Until the
+    search is late, they also wait for busy verifiers, which a cheat could occupy for a moment.
+    """
+    search = search_of(ctx.state, task_id, board)
+    if not search.absent or ctx.clock < search.next_return or board.since <= board.begun:
+        return False
+    are_others_near = pool.excluded_for(Reason.BUSY).stake or pool.excluded_for(Reason.CHANGED).stake
+    return not are_others_near or _is_late(ctx, task_id, board)
+
+
+def _draw_absent(ctx: Context, task_id: bytes, task: Task, board: Board, randomness: bytes) -> Board:
+    """Fill vacant seats with the absent verifiers that qualify, in the order in which they left."""
+    absent = search_of(ctx.state, task_id, board).absent
+    verifiers = find_verifiers(ctx, task_id, task, board, returning=absent)
+    ctx.consume_normal(CALLS["sortition.candidate"] * len(absent))
+    drawn = tuple(islice(filter(verifiers.qualifies, absent), _count_wanted(ctx.state, task_id, task, board)))
+    if not drawn:
+        return board
+    note_pool(ctx.state, task_id, board, count_pool(ctx.state, task_id, verifiers, board, randomness, returning=drawn))
+    board = _seat_verifiers(ctx, task_id, board, verifiers, drawn, randomness)
+    search = search_of(ctx.state, task_id, board)
+    next_return = ctx.clock + (ctx.clock - search.begun) // RETURN_BACKOFF
+    SEARCH_RECORDS.put(ctx.state, task_id, replace(search, next_return=next_return))
+    return board
 
 
 def _wait_for_pool(
@@ -300,49 +346,82 @@ def compute_jackpot(state: State, fee: int) -> int:
     return offered_jackpot(fee, spare, workers.parameters(state))
 
 
-def find_verifiers(ctx: Context, task_id: bytes, task: Task, board: Board) -> tasks.Candidates:
-    """Return the candidates for an audit: verifiers that have no other role on the task.
+def find_verifiers(
+    ctx: Context, task_id: bytes, task: Task, board: Board, returning: Collection[bytes] = ()
+) -> tasks.Candidates:
+    """Return the candidates for an audit: verifiers that have had no role on the task, and those ``returning``.
 
-    After half of the search, or after the wait for a pool, those that cannot lock the full stake qualify too, since any
-    audit is better than none. So does the submitter of an unaudited proof, if it `tasks.may_audit_own`.
+    Late in a search, those that cannot lock the full stake qualify too, since the proof cannot settle otherwise. So
+    does the submitter, if it `tasks.may_audit_own`.
     """
-    market = workers.parameters(ctx.state)
     lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
-    is_early = ctx.clock - board.begun < market.verifier_search_blocks // 2 and not is_wait_over(ctx, task_id)
-    barred = [task.solver, *task.excluded, *(audit.verifier for audit in board.audits)]
-    if is_early or not is_unaudited(board) or not tasks.may_audit_own(ctx.state, task):
+    is_late = _is_late(ctx, task_id, board)
+    drawn_before = (*(audit.verifier for audit in board.audits), *search_of(ctx.state, task_id, board).absent)
+    allowed = frozenset(returning)
+    barred = [task.solver, *task.excluded, *(verifier for verifier in drawn_before if verifier not in allowed)]
+    if not is_late or not tasks.may_audit_own(ctx.state, task):
         barred.append(task.submitter)
-    minimum_lock = lock.total if is_early else min(lock.total, market.minimum_bond)
+    minimum_lock = min(lock.total, workers.parameters(ctx.state).minimum_bond) if is_late else lock.total
     return tasks.Candidates(ctx, task, workers.VERIFIER, board.since, lock, barred, minimum_lock)
 
 
-def count_pool(verifiers: tasks.Candidates, board: Board, randomness: bytes) -> tasks.Pool:
-    """Return a proof's pool, with the verifiers that are on its board."""
-    drawn = [audit.verifier for audit in board.audits]
-    replaced = [audit.verifier for audit in board.audits if audit.status == REPLACED]
-    return verifiers.pool(randomness, drawn, replaced)
+def count_pool(
+    state: State,
+    task_id: bytes,
+    verifiers: tasks.Candidates,
+    board: Board,
+    randomness: bytes,
+    returning: Collection[bytes] = (),
+) -> tasks.Pool:
+    """Return a proof's pool, with the verifiers that are on its board, and those ``returning`` to it."""
+    drawn = [*(audit.verifier for audit in board.audits), *returning]
+    replaced = (audit.verifier for audit in board.audits if audit.status == REPLACED)
+    gone = frozenset((*replaced, *search_of(state, task_id, board).absent)).difference(returning)
+    return verifiers.pool(randomness, drawn, gone)
 
 
-def _draw_verifiers(
-    ctx: Context, task_id: bytes, task: Task, board: Board, verifiers: tasks.Candidates, randomness: bytes
+def _count_wanted(state: State, task_id: bytes, task: Task, board: Board) -> int:
+    """Return how many verifiers a draw looks for: those that are missing, if the board has places for them."""
+    missing = count_missing(task, board, tasks.options_of(state, task_id))
+    return min(missing, len(list_vacant_places(search_of(state, task_id, board), board)))
+
+
+def _seat_verifiers(
+    ctx: Context, task_id: bytes, board: Board, verifiers: tasks.Candidates, drawn: Sequence[bytes], randomness: bytes
 ) -> Board:
-    """Draw as many of the missing verifiers as can be found, lock their stakes, and add their audits to the board."""
+    """Lock the stakes of the ``drawn`` verifiers, and put their audits on the board."""
+    if not drawn:
+        return board
+    task = tasks.require_task(ctx.state, task_id)
     lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
     if tasks.options_of(ctx.state, task_id).full_audit:
         shares = shuffle_shares(list_open_shares(task.spec, board), randomness)
     else:
-        shares = [board.required] * count_missing(task, board)
-    wanted = min(len(shares), MAXIMUM_BOARD - len(board.audits))
+        shares = [board.required] * len(drawn)
     deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
-    for verifier, required in zip(verifiers.draw(randomness, wanted), shares, strict=False):
+    for verifier, required in zip(drawn, shares, strict=False):
         ctx.consume(CALLS["proofs.beacon_verifier"])
         spare = verifiers.spare(verifier)
         stake = min(lock.stake, spare)
         reserve = min(lock.reserve, spare - stake)
         workers.lock(ctx, verifier, workers.VERIFIER, task_id, stake, reserve)
-        audit = Audit.drawn(verifier, required=required, deadline=deadline)
-        board = put_audit(ctx, task_id, board, len(board.audits), audit)
+        place = _take_place(ctx, task_id, board, verifier)
+        board = put_audit(ctx, task_id, board, place, Audit.drawn(verifier, required=required, deadline=deadline))
         ctx.deposit(
             VerifierDrawn(task=task_id, verifier=verifier, candidates=verifiers.count(), lock=stake, deadline=deadline)
         )
     return board
+
+
+def _take_place(ctx: Context, task_id: bytes, board: Board, verifier: bytes) -> int:
+    """Return the index for a drawn verifier's audit, and account for the replaced audit that is there, if any."""
+    search = search_of(ctx.state, task_id, board)
+    place = find_audit(board, verifier)
+    if place is None:
+        place = list_vacant_places(search, board)[0]
+    if place < len(board.audits):
+        pay_pot_for(ctx, tasks.require_task(ctx.state, task_id), board.audits[place])
+        search = note_overwritten(search, board.audits[place])
+    absent = tuple(other for other in search.absent if other != verifier)
+    SEARCH_RECORDS.put(ctx.state, task_id, replace(search, absent=absent))
+    return place

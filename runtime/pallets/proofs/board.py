@@ -6,18 +6,19 @@ into `Board.audits`. Records are immutable, so a caller must continue with the t
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from solvent.runtime.codec import U32, U63, Hash, Record, encode, replace
-from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.proofs.events import HearingBegan, RevealingBegan, VerifierReplaced, WindowOpened
 from solvent.runtime.pallets.proofs.lineage import note_footing
 from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, LossKey
+from solvent.runtime.pallets.proofs.overdue import drop_unstaked
 from solvent.runtime.pallets.proofs.pools import note_replaced
 from solvent.runtime.pallets.proofs.rewards import pot_due
+from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, Search, note_absent
 from solvent.runtime.pallets.proofs.settlements import note_settlement
 from solvent.runtime.pallets.proofs.shares import checked_segments, list_open_shares
 from solvent.runtime.pallets.proofs.storage import (
@@ -194,8 +195,31 @@ def count_missing(task: Task, board: Board, options: tasks.Options = tasks.NO_OP
     return max(task.spec.verifiers - counted, 0)
 
 
+def lacks_verifiers(state: State, name: bytes, task: Task, board: Board) -> bool:
+    """Return whether the audit that a task asks for needs a verifier that has yet to be drawn."""
+    return count_missing(task, board, tasks.options_of(state, name)) > 0
+
+
+def is_fully_audited(spec: tasks.TaskSpec, options: tasks.Options, passes: Sequence[Sequence[int]]) -> bool:
+    """Return whether passed audits, given by their segments, make the whole audit that a task asked for.
+
+    That holds for every task that has settled since runtime version 8.
+    """
+    if not options.full_audit:
+        return len(passes) >= spec.verifiers
+    replayed = frozenset(segment for segments in passes for segment in segments)
+    return replayed.issuperset(range(1, tasks.segment_count(spec)))
+
+
+def list_passes(board: Board) -> list[tuple[int, ...]]:
+    """Return the segments of each audit that has passed."""
+    return [audit.segments for audit in board.audits if audit.status == PASSED]
+
+
 def start_search(ctx: Context, name: bytes, board: Board) -> Board:
     """Start a search for verifiers, with the beacon after this block. Its time runs from when the clock gets here."""
+    if not SEARCH_RECORDS.contains(ctx.state, name):
+        SEARCH_RECORDS.put(ctx.state, name, Search.new(ctx.number))
     searching = replace(board, phase=SEARCHING, since=ctx.number, begun=ctx.number)
     AUDITS.put(ctx.state, name, searching)
     # A search has no audit's index. Its `place` holds `Board.since`, a block number, so a later search makes it stale.
@@ -226,6 +250,11 @@ def replace_verifier(
     # While a demand is open, this verifier may lack a state too, so a missing verdict is not its fault.
     if audit.status == OPENED and AWAITED.contains(ctx.state, name):
         parts = 0
+    # A refuted verifier has a recorded loss, or has lost its stake already.
+    has_lost = LOSSES.contains(ctx.state, LossKey(task=name, attempt=board.attempt, loser=audit.verifier))
+    if workers.locked(ctx.state, audit.verifier, name) and not has_lost:
+        note_absent(ctx.state, name, board, audit.verifier)
+    drop_unstaked(ctx.state, name, audit.verifier, workers.VERIFIER)
     task, fine = tasks.fine_worker(ctx, task, audit.verifier, parts, accepted=audit.status != DRAWN)
     ctx.deposit(VerifierReplaced(task=name, verifier=audit.verifier, reason=reason, penalty=fine))
     if tasks.options_of(ctx.state, name).full_audit:  # or the board would grow by a share with every replacement
@@ -238,44 +267,16 @@ def replace_verifier(
 
 
 def advance(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
-    """Open the challenge window if the search has ended and every audit is decided.
+    """Open the challenge window if all verifiers are drawn, and have passed the proof.
 
-    An unaudited proof first waits for its open disputes and demands. A doomed one gets no window: its conclusion is
-    scheduled instead.
+    A doomed proof gets no window: its conclusion is scheduled instead.
     """
     if is_doomed(ctx.state, name, task):
         schedule_conclusion(ctx, name, board)
         return board
     if board.phase != AUDITS_RUN or any(audit.status in UNDECIDED for audit in board.audits):
         return board
-    if is_unaudited(board) and board.disputes + board.contested:
-        return board
     return open_window(ctx, name, task, board)
-
-
-def is_unaudited(board: Board) -> bool:
-    """Return whether no verifier has passed a proof.
-
-    Unless the proof is refuted, its solver is still paid: it has done its work, and the lack of verifiers is not its
-    fault. The proof stays open for `unaudited_blocks` longer, and the submitter keeps the audit fees. A cheat cannot
-    count on this, since it never knows that no verifier will come.
-    """
-    return not any(audit.status == PASSED for audit in board.audits)
-
-
-def search_blocks(market: MarketParameters, task: Task, board: Board) -> int:
-    """Return the most blocks that a search for verifiers takes.
-
-    Only a verifier can refute a tolerant proof's training. So the extra time for an unaudited proof goes to its search,
-    whereas an exact proof gets it in the challenge window.
-    """
-    needs_first_verifier = task.spec.mode == tasks.TOLERANT and is_unaudited(board)
-    return market.verifier_search_blocks + (unaudited_blocks(market, task) if needs_first_verifier else 0)
-
-
-def unaudited_blocks(market: MarketParameters, task: Task) -> int:
-    """Return the extra blocks for checking a proof that no verifier has passed: those of a search and an audit."""
-    return market.verifier_search_blocks + task.estimate.verdict_blocks
 
 
 def is_quiet(board: Board) -> bool:
@@ -317,6 +318,8 @@ def close(ctx: Context, name: bytes, board: Board, phase: str, completed: bool =
     for audit in board.audits:
         if audit.status != REPLACED:
             workers.unlock(ctx, audit.verifier, name, completed=completed and audit.status == PASSED)
+            drop_unstaked(ctx.state, name, audit.verifier, workers.VERIFIER)
+    drop_unstaked(ctx.state, name, tasks.require_task(ctx.state, name).solver, workers.SOLVER)
     blobs.release_all(ctx, PLACED_STATES.get(ctx.state, name) or ())
     PLACED_STATES.delete(ctx.state, name)
     ended = replace(board, phase=phase, disputes=0, commitments=0, contested=0)
@@ -339,6 +342,9 @@ def end_window(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board
 
     Only verifiers with bets on their witnesses must answer in that phase. The others may be offline.
     """
+    if lacks_verifiers(ctx.state, name, task, board):  # only a window from before runtime version 8 can
+        start_search(ctx, name, board)
+        return
     passed = [index for index, audit in enumerate(board.audits) if audit.status == PASSED and not audit.proven]
     doubted = {index for index in passed if any(is_doubted(ctx.state, name, board, index) for is_doubted in IS_DOUBTED)}
     for index in passed:
@@ -374,16 +380,13 @@ def lengthen_window(ctx: Context, name: bytes, task: Task, board: Board) -> Boar
     Otherwise a cheat could have accomplices demand other states first, and deliver when nobody can commit any more.
     """
     awaited = AWAITED.get(ctx.state, name)
-    end = shortest_window(ctx.state, task, board) + (awaited.allowance if awaited else 0)
+    end = shortest_window(task, board) + (awaited.allowance if awaited else 0)
     return move_window(ctx, name, board, end) if end > board.window else board
 
 
-def shortest_window(state: State, task: Task, board: Board) -> int:
+def shortest_window(task: Task, board: Board) -> int:
     """Return the clock height at which the challenge window ends if no state is demanded."""
-    end = board.begun + task.estimate.challenge_blocks
-    if is_unaudited(board) and task.spec.mode == tasks.EXACT:
-        end += unaudited_blocks(workers.parameters(state), task)
-    return end
+    return board.begun + task.estimate.challenge_blocks
 
 
 def move_window(ctx: Context, name: bytes, board: Board, end: int) -> Board:

@@ -25,6 +25,7 @@ from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment,
 from solvent.runtime.pallets.proofs.events import AuditAccepted, ProofRegistered, VerdictGiven, WitnessOpened
 from solvent.runtime.pallets.proofs.pools import delete_draws
 from solvent.runtime.pallets.proofs.rewards import funded_jackpot
+from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, is_unstaked
 from solvent.runtime.pallets.proofs.shares import list_sampled
 from solvent.runtime.pallets.proofs.storage import (
     ACCEPTED,
@@ -152,6 +153,7 @@ def register(ctx: Context, origin: AccountId, args: RegisterProof) -> None:
     )
     PROOFS.put(ctx.state, args.task, proof)
     delete_draws(ctx.state, args.task)
+    SEARCH_RECORDS.delete(ctx.state, args.task)
     ctx.deposit(
         ProofRegistered(
             task=args.task,
@@ -306,6 +308,8 @@ def check(state: State) -> None:
             continue
         if task.status not in LIVE_STATUSES or task.attempt != board.attempt:
             raise InvariantBroken(f"task {task_id.hex()} is {task.status}, its audits are {board.phase}")
+        if (workers.locked(state, task.solver, task_id) > 0) == is_unstaked(state, task_id):
+            raise InvariantBroken(f"task {task_id.hex()} is {task.status}, and its solver's lock does not say so")
         counted = open_disputes.get((task_id, board.attempt), 0)
         if (task.status == DISPUTED) != (board.disputes + board.contested > 0) or board.disputes != counted:
             raise InvariantBroken(f"task {task_id.hex()} is {task.status} and counts {board.disputes} disputes")
@@ -326,7 +330,8 @@ def check(state: State) -> None:
 
 def _check_audit(state: State, task_id: bytes, audit: Audit) -> None:
     at_work = audit.status in (*UNDECIDED, PASSED, CONFIRMED)
-    if (workers.locked(state, audit.verifier, task_id) > 0) != at_work:
+    may_be_unstaked = audit.status == PASSED and audit.proven and is_unstaked(state, task_id)
+    if (workers.locked(state, audit.verifier, task_id) > 0) != at_work and not may_be_unstaked:
         raise InvariantBroken(f"{audit} of task {task_id.hex()} does not match the verifier's lock")
     if (audit.status == PASSED) != bool(audit.witness) and audit.status != REPLACED:
         raise InvariantBroken(f"{audit} of task {task_id.hex()} passed without a witness")

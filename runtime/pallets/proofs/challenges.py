@@ -2,7 +2,8 @@
 
 A challenger commits while the window is open, and reveals the segment in the *hearing*, when nobody can commit any
 more. So nobody can copy a challenge, and an accomplice cannot shut others out by being first: all winners share
-(`lost_disputes`). Verifiers need no commitment, since their verdicts precede the window.
+(`lost_disputes`). Verifiers need no commitment, since their verdicts precede the window. Nor does the submitter before
+the window, which never opens while verifiers are missing.
 
 Once its solver has lost a dispute, a proof is *doomed* (`doom`): it takes no new verifiers, commitments or demands, and
 is voided when the open disputes and replays have ended (`verdicts`).
@@ -104,7 +105,7 @@ def on_dispute_opened(
     """Count a dispute about a segment, audited or not, and return the solver's claim about it.
 
     :param committed: Whether the challenger has revealed a commitment. If not, it must be a verifier that failed the
-        segment, or this raises `CommitFirst` or `RoleConflict`.
+        segment, or the submitter before the window, or this raises `CommitFirst` or `RoleConflict`.
     :param is_magnitude: Whether the dispute is about how far the segment moved the state, not about its end state.
 
     Also raises `NoProof`, `UnknownSegment`, `NoExactClaim` or `AlreadyDisputed`.
@@ -118,7 +119,7 @@ def on_dispute_opened(
     key = DisputeKey(task=task, segment=segment, challenger=challenger, is_demand=False)
     if DISPUTES.contains(ctx.state, key):
         raise AlreadyDisputed(f"segment {segment} of task {task.hex()}")
-    if not committed:
+    if not committed and not _may_submitter_dispute(ctx, task, task_record, board, challenger):
         board = _mark_disputing(ctx, task, board, segment, challenger)
     DISPUTES.put(ctx.state, key, board.attempt)
     board = replace(board, disputes=board.disputes + 1)
@@ -126,6 +127,17 @@ def on_dispute_opened(
     ctx.deposit(ClaimDisputed(task=task, segment=segment, challenger=challenger, disputes=board.disputes))
     refresh_status(ctx, task_record, board)
     return tasks.claim_of(task_record.spec, proof.checkpoints, segment)
+
+
+def _may_submitter_dispute(ctx: Context, task_id: bytes, task: Task, board: Board, challenger: bytes) -> bool:
+    """Return whether a challenger is the submitter, and may dispute without a commitment: the window has yet to open.
+
+    One that audits its own task, and has failed a segment, disputes as a verifier.
+    """
+    index = find_audit(board, challenger)
+    if challenger != task.submitter or (index is not None and board.audits[index].status in (FAILED, DISPUTING)):
+        return False
+    return board.phase in (SEARCHING, AUDITS_RUN) and not is_doomed(ctx.state, task_id, task)
 
 
 def _mark_disputing(ctx: Context, task_id: bytes, board: Board, segment: int, verifier: bytes) -> Board:

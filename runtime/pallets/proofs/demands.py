@@ -20,7 +20,6 @@ from solvent.runtime.pallets.proofs.board import (
     delivery_wait,
     find_audit,
     is_doomed,
-    is_unaudited,
     lengthen_window,
     move_window,
     put_audit,
@@ -63,14 +62,11 @@ BACKLOG: Map[bytes, int] = PALLET.map("backlog", AccountId, U63)
 def list_audited_states(spec: tasks.TaskSpec, board: Board) -> list[int]:
     """Return the states that anybody may demand without a bond in the challenge window.
 
-    They are those that the passed audits needed or, if there are none, that the board's required segments need.
+    They are those that the passed audits needed.
     """
     if board.phase != WINDOW:
         return []
-    if is_unaudited(board):
-        segments = set(board.required)
-    else:
-        segments = {segment for audit in board.audits if audit.status == PASSED for segment in audit.segments}
+    segments = {segment for audit in board.audits if audit.status == PASSED for segment in audit.segments}
     states = segments - {0}  # the initialisation starts from no checkpoint
     if spec.mode == tasks.TOLERANT:  # its audits also read the state in which a segment ends
         states |= {segment + 1 for segment in states}
@@ -237,7 +233,7 @@ def end_delivery(ctx: Context, name: bytes, segment: int, fetching: int = 0) -> 
         return
     AWAITED.delete(ctx.state, name)
     if board.phase == WINDOW:
-        end = max(awaited.window, shortest_window(ctx.state, task, board)) + waited
+        end = max(awaited.window, shortest_window(task, board)) + waited
         if end < board.window:
             move_window(ctx, name, board, end)
 

@@ -137,7 +137,7 @@ class VerifierReplaced(Record):
 
 @PALLET.event
 class SearchEnded(Record):
-    """The search for verifiers gave up. The proof continues with fewer verifiers than the task asked for."""
+    """Before runtime version 8: the search for verifiers gave up, and the proof continued with too few."""
 
     task: Hash
     """The task's id."""
@@ -149,12 +149,12 @@ class SearchEnded(Record):
 
 @PALLET.event
 class WindowOpened(Record):
-    """Every audit is decided, and the challenge window is open."""
+    """Every audit has passed, and the challenge window is open."""
 
     task: Hash
     """The task's id."""
     passed: U32
-    """The number of audits that passed; 0 for an unaudited proof."""
+    """The number of audits that passed. Before runtime version 8, it could be 0."""
     end: U63
     """The clock height before which challengers must commit. Demands for states can move it."""
 

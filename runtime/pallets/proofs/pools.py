@@ -17,6 +17,7 @@ from __future__ import annotations
 from solvent.runtime.codec import U32, U63, Hash, Record, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import system, tasks, workers
+from solvent.runtime.pallets.proofs.search import search_of
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES
 from solvent.runtime.pallets.proofs.storage import PALLET, REPLACED, Board
 from solvent.runtime.pallets.tasks import Pool, Task
@@ -118,8 +119,9 @@ def count_replaced(board: Board) -> int:
 def note_replaced(state: State, task_id: bytes, board: Board) -> None:
     """Add the number of replaced verifiers to the pool's record, when the task settles."""
     record = POOLS.get(state, task_id)
-    if record is not None and count_replaced(board):
-        POOLS.put(state, task_id, replace(record, replaced=count_replaced(board)))
+    replaced = count_replaced(board) + search_of(state, task_id, board).overwritten
+    if record is not None and replaced:
+        POOLS.put(state, task_id, replace(record, replaced=replaced))
 
 
 def delete_draws(state: State, task_id: bytes) -> None:

@@ -16,10 +16,11 @@ from collections.abc import Sequence
 
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import MarketParameters, parts_of
-from solvent.runtime.pallets import system
+from solvent.runtime.pallet import Context
+from solvent.runtime.pallets import system, treasury
 from solvent.runtime.pallets.proofs.storage import PALLET, Audit
-from solvent.runtime.pallets.tasks import Task, compute_task_id, options_of
-from solvent.runtime.pallets.tasks.accounting import compute_winner_share, pot_budget, predates_upgrade
+from solvent.runtime.pallets.tasks import PaymentRole, Task, compute_task_id, options_of
+from solvent.runtime.pallets.tasks.accounting import compute_winner_share, pay, pot_budget, predates_upgrade
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.tasks.terms import terms_of
 from solvent.runtime.state import State
@@ -55,6 +56,11 @@ def pot_due(state: State, task: Task, audits: Sequence[Audit]) -> int:
     if not offered or predates_upgrade(state, task):
         return 0
     return -(-offered * market.jackpot_share // market.jackpot)
+
+
+def pay_pot_for(ctx: Context, task: Task, audit: Audit) -> None:
+    """Pay the pot from the escrow for a pass that is overwritten, so that a second chance of a jackpot is not free."""
+    pay(ctx, task, treasury.POT, PaymentRole.JACKPOT, min(pot_due(ctx.state, task, (audit,)), pot_budget(task)))
 
 
 def funded_jackpot(state: State, task: Task, audits: Sequence[Audit]) -> int:

@@ -4,24 +4,22 @@ from __future__ import annotations
 
 from solvent.runtime.codec import AccountId, Hash, Record, replace
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import tasks, treasury, workers
+from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.pallets.proofs.board import (
     IS_DOUBTED,
     advance,
-    is_doomed,
     is_quiet,
     owes,
     put_audit,
     require_audit,
-    start_search,
     watch_verifier,
     weigh_share,
 )
 from solvent.runtime.pallets.proofs.events import AuditOpened, WitnessOpened
-from solvent.runtime.pallets.proofs.rewards import pot_due
-from solvent.runtime.pallets.proofs.shares import checked_segments, list_open_shares
+from solvent.runtime.pallets.proofs.overdue import drop_unstaked
+from solvent.runtime.pallets.proofs.rewards import pay_pot_for
+from solvent.runtime.pallets.proofs.shares import checked_segments, count_shares, list_open_shares
 from solvent.runtime.pallets.proofs.storage import (
-    AUDITS,
     CALLED,
     OPENED,
     PALLET,
@@ -32,7 +30,6 @@ from solvent.runtime.pallets.proofs.storage import (
     WrongSeal,
 )
 from solvent.runtime.pallets.proofs.witness import witness_seal, witnessed_steps
-from solvent.runtime.pallets.tasks.accounting import pot_budget
 from solvent.runtime.state import State
 from solvent.runtime.trees import Tree, verify_path
 from solvent.runtime.weights import CALLS
@@ -94,19 +91,7 @@ def open_sample(ctx: Context, origin: AccountId, args: OpenSample) -> None:
     witness = Tree([leaf for opened in args.witnesses for leaf in opened.leaves]).root
     board = put_audit(ctx, args.task, board, index, replace(audit, status=PASSED, witness=witness, deadline=0))
     ctx.deposit(WitnessOpened(task=args.task, verifier=origin, witness=witness))
-    if list_open_shares(task.spec, board) and not is_doomed(ctx.state, args.task, task):
-        board = _prolong_search(ctx, args.task, board)
     advance(ctx, args.task, task, board)
-
-
-def _prolong_search(ctx: Context, task_id: bytes, board: Board) -> Board:
-    """Give a verifier that has just passed the time of a whole search to take an open share."""
-    if board.phase != SEARCHING:
-        return start_search(ctx, task_id, board)
-    # A pending draw keeps its beacon, or the verifier could choose another one by timing its call.
-    prolonged = replace(board, begun=max(board.begun, ctx.number))
-    AUDITS.put(ctx.state, task_id, prolonged)
-    return prolonged
 
 
 def is_share_offered(board: Board) -> bool:
@@ -128,12 +113,12 @@ def take_share(ctx: Context, origin: AccountId, args: TakeShare) -> None:
     if any(is_doubted(ctx.state, args.task, board, index) for is_doubted in IS_DOUBTED):
         raise NoOpenShare("the bets on this verifier's witness are not decided yet")
     lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
-    stake = workers.locked(ctx.state, origin, args.task) + lock.stake
+    staked = workers.locked(ctx.state, origin, args.task) or lock.stake * count_shares(task.spec, audit)  # `overdue`
+    stake = staked + lock.stake
     workers.unlock(ctx, origin, args.task)
     workers.lock(ctx, origin, workers.VERIFIER, args.task, stake, lock.reserve)
-    # The pot is paid for the pass that this replaces, so a second chance of a forced error is not free.
-    due = min(pot_due(ctx.state, task, (audit,)), pot_budget(task))
-    tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due)
+    drop_unstaked(ctx.state, args.task, origin, workers.VERIFIER)
+    pay_pot_for(ctx, task, audit)
     deadline = ctx.clock + task.estimate.verdict_blocks
     required = tuple(sorted((*audit.required, *shares[0])))
     unsealed = replace(audit, forcing=args.forcing, seals=(), decider=b"", witness=b"", jackpot=0, proven=False)

@@ -32,6 +32,12 @@ def list_open_shares(spec: TaskSpec, board: Board) -> list[tuple[int, ...]]:
     return [share for share in list_shares(spec) if share[0] not in taken]
 
 
+def count_shares(spec: TaskSpec, audit: Audit) -> int:
+    """Return how many shares a verifier has."""
+    required = frozenset(audit.required)
+    return sum(share[0] in required for share in list_shares(spec))
+
+
 def shuffle_shares(shares: Sequence[tuple[int, ...]], randomness: bytes) -> list[tuple[int, ...]]:
     """Return shares in the order in which they are dealt to the verifiers of a draw.
 

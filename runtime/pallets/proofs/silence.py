@@ -14,9 +14,10 @@ from solvent.runtime.deadlines import Cursor
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import system, tasks, workers
-from solvent.runtime.pallets.proofs.appointments import MAXIMUM_BOARD, count_pool, find_verifiers, weigh_deadline
+from solvent.runtime.pallets.proofs.appointments import count_pool, find_verifiers, weigh_deadline
 from solvent.runtime.pallets.proofs.board import count_missing, find_audit, is_doomed, is_quiet, replace_verifier
 from solvent.runtime.pallets.proofs.pools import is_wait_over
+from solvent.runtime.pallets.proofs.search import list_vacant_places, search_of
 from solvent.runtime.pallets.proofs.storage import AUDITS, AUDITS_RUN, OPENED, PALLET, SEARCHING, SILENCE_CHECKS, Board
 from solvent.runtime.pallets.tasks.accounting import fee_of
 from solvent.runtime.pallets.tasks.candidates import build_dry_run
@@ -95,18 +96,19 @@ def _find_silence(state: State, replay: _Replay) -> Silence | None:
 def _seek_replacement(ctx: Context, replay: _Replay, seen_since: int) -> bool:
     """Return whether a new search would fill this seat and all that are vacant, without a wait for the pool.
 
-    A search that is under way must end first. Its beacon may be known, and its time nearly over.
+    A search that is under way must end first. Its beacon may be known.
     """
     task_id, task, board, _ = replay
     wanted = count_missing(task, board, tasks.options_of(ctx.state, task_id)) + 1
-    if board.phase == SEARCHING or len(board.audits) + wanted > MAXIMUM_BOARD:
+    places = len(list_vacant_places(search_of(ctx.state, task_id, board), board)) + 1  # with the silent verifier's
+    if board.phase == SEARCHING or wanted > places:
         return False
     verifiers = find_verifiers(ctx, task_id, task, replace(board, since=ctx.number, begun=ctx.number))
     if not verifiers.seek_present(wanted, seen_since):
         return False
     if not tasks.requirements_of(ctx.state, task_id).pool_stake or is_wait_over(ctx, task_id):
         return True
-    pool = count_pool(verifiers, board, ctx.parent_hash)
+    pool = count_pool(ctx.state, task_id, verifiers, board, ctx.parent_hash)
     remaining = count_towards_floor(pool) - _compute_lost_stake(ctx.state, replay, pool)
     return remaining >= verifiers.required_stake(pool)
 

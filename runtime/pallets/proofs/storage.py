@@ -193,7 +193,7 @@ class Board(Record):
     phase: str
     """A `BoardPhase`."""
     audits: tuple[Audit, ...]
-    """The audits in the order of their draws. Replaced ones stay, so an audit's index never changes."""
+    """The audits in the order of their draws. An index never changes, but a replaced audit can be overwritten."""
     since: U63
     """The block whose beacon draws the next verifiers."""
     begun: U63
@@ -207,8 +207,7 @@ class Board(Record):
     contested: U32
     """The number of open disputes about verifiers' reports and passes."""
     required: tuple[U32, ...]
-    """The segments that each new verifier must audit (`required_segments`). If no verifier is found, those of one
-    random audit are added, for whistleblowers."""
+    """The segments that each new verifier must audit (`required_segments`)."""
 
 
 class Result(Record):
@@ -217,7 +216,7 @@ class Result(Record):
     manifest: Hash
     """The blob root of the manifest that locates the model."""
     audited: bool
-    """Whether any verifier passed the proof."""
+    """Whether its audit was complete. If it was pruned before runtime version 8: whether any verifier passed it."""
 
 
 class Appointment(Record):
@@ -349,7 +348,7 @@ class RoleConflict(DispatchError):
 
 @PALLET.error
 class CommitFirst(DispatchError):
-    """Only a verifier that failed a segment opens its dispute at once; everybody else commits to a challenge first."""
+    """Only a verifier that failed a segment, or the submitter before the window, disputes without a commitment."""
 
 
 @PALLET.error

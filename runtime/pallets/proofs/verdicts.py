@@ -26,9 +26,10 @@ from solvent.runtime.pallets.proofs.board import (
     close,
     end_window,
     find_audit,
+    is_fully_audited,
     is_live,
     is_quiet,
-    is_unaudited,
+    list_passes,
     replace_verifier,
     require_board,
     require_segments,
@@ -38,6 +39,7 @@ from solvent.runtime.pallets.proofs.board import (
 from solvent.runtime.pallets.proofs.events import ProofVoided, VerifierRefuted
 from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, MAXIMUM_WINNERS, Loss, LossKey, is_forfeit
 from solvent.runtime.pallets.proofs.rewards import pot_due
+from solvent.runtime.pallets.proofs.search import is_unstaked
 from solvent.runtime.pallets.proofs.storage import (
     AUDITS,
     DELIVERIES,
@@ -123,9 +125,11 @@ def slash_verifier(
 def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board) -> None:
     """Void a doomed proof. If the solver is at fault, slash it, and pay winners, audits and the pot from its stake."""
     due_to_pot = pot_due(ctx.state, task, board.audits)
-    if loss.winners or loss.conceded:
-        with_verdict = (audit for audit in board.audits if audit.status != REPLACED and audit.segments)
-        audit_fees = [(audit.verifier, audit.gas * task.spec.price_limit) for audit in with_verdict]
+    with_verdict = (audit for audit in board.audits if audit.status != REPLACED and audit.segments)
+    audit_fees = [(audit.verifier, audit.gas * task.spec.price_limit) for audit in with_verdict]
+    if is_unstaked(ctx.state, key.task):
+        task, split = _pay_from_escrow(ctx, task, audit_fees, due_to_pot)
+    elif loss.winners or loss.conceded:
         task, split = tasks.slash_worker(
             ctx, task, key.loser, loss.winners, audit_fees, pot=due_to_pot, by_silence=is_forfeit(loss)
         )
@@ -152,6 +156,17 @@ def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board
     _end_attempt(ctx, key.task, task, replace(board, audits=tuple(audits)), loss.winners)
 
 
+def _pay_from_escrow(
+    ctx: Context, task: Task, audit_fees: Sequence[tuple[bytes, int]], due_to_pot: int
+) -> tuple[Task, SlashSplit]:
+    """Pay the audits and the pot of a void proof whose solver has no stake left to slash (`overdue`)."""
+    escrow = task.escrow
+    for verifier, fee in audit_fees:
+        task = tasks.pay(ctx, task, verifier, tasks.PaymentRole.AUDIT_REPAID, min(fee, task.escrow))
+    split = SlashSplit(taken=0, share=0, repaid=escrow - task.escrow, to_treasury=0)
+    return tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, min(due_to_pot, task.escrow)), split
+
+
 def contradicts(audit: Audit, segments: Collection[int]) -> bool:
     """Return whether an audit's verdict passed one of these segments.
 
@@ -166,7 +181,11 @@ def _end_attempt(ctx: Context, task_id: bytes, task: Task, board: Board, challen
     close(ctx, task_id, board, VOID)
     reviewers = [*(audit.verifier for audit in board.audits), *challengers]
     new_reviewers = [account for account in dict.fromkeys(reviewers) if account not in task.reviewers]
-    tasks.drop_solver(ctx, replace(task, reviewers=(*task.reviewers, *new_reviewers)), "proof refuted")
+    task = replace(task, reviewers=(*task.reviewers, *new_reviewers))
+    if is_unstaked(ctx.state, task_id):  # the escrow no longer covers an attempt
+        tasks.fail(ctx, task, "proof refuted after the solver's stake was unlocked")
+    else:
+        tasks.drop_solver(ctx, task, "proof refuted")
 
 
 def prune_proof(state: State, name: bytes, task: Task) -> None:
@@ -175,7 +194,8 @@ def prune_proof(state: State, name: bytes, task: Task) -> None:
     board = AUDITS.get(state, name)
     audits = board.audits if board else ()
     if proof is not None and board is not None and task.status == tasks.TaskStatus.SETTLED:
-        RESULTS.put(state, name, Result(manifest=proof.manifest, audited=not is_unaudited(board)))
+        audited = is_fully_audited(task.spec, tasks.options_of(state, name), list_passes(board))
+        RESULTS.put(state, name, Result(manifest=proof.manifest, audited=audited))
     accounts = (task.solver, *task.excluded, *task.reviewers, *(audit.verifier for audit in audits))
     for account in dict.fromkeys(accounts):
         if not account:  # the task has no solver

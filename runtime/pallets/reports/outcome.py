@@ -11,6 +11,7 @@ from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.pallets.proofs import LOSSES, LossKey
 from solvent.runtime.pallets.proofs.challenges import doom
 from solvent.runtime.pallets.proofs.reporting import on_contest_ended, on_verifier_lost
+from solvent.runtime.pallets.proofs.search import count_opened_before
 from solvent.runtime.pallets.proofs.storage import ACCUSING, CONTESTED, Board
 from solvent.runtime.pallets.reports.storage import (
     ACCUSATIONS,
@@ -73,9 +74,9 @@ def _uphold(ctx: Context, key: ReportKey) -> None:
     ctx.deposit(AccusationStood(task=key.task, verifier=key.verifier, segment=key.segment, solver=task.solver))
     # Honest segments fail now and then, and a submitter whose verifiers leave could have audits drawn until one does.
     # So the solver's stake answers only to as many audits as the task asked for, and to one more.
-    earlier = board.audits[: proofs.find_audit(board, key.verifier)]
-    opened_earlier = sum(bool(audit.beacon) for audit in earlier)
-    is_spared = opened_earlier > task.spec.verifiers
+    place = proofs.find_audit(board, key.verifier)
+    assert place is not None
+    is_spared = count_opened_before(ctx.state, key.task, board, place) > task.spec.verifiers
     doom(ctx, key.task, task, board, key.segment, key.verifier, by_silence=True, is_spared=is_spared)
 
 

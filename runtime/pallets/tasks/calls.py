@@ -56,7 +56,9 @@ from solvent.runtime.pallets.tasks.start_states import check_start
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
     AUDIT_PROGRAMS,
+    AUDITING,
     CANCELLED,
+    DISPUTED,
     LIVE,
     LOOKS,
     OPTIONS,
@@ -64,6 +66,7 @@ from solvent.runtime.pallets.tasks.storage import (
     POOLED,
     PROFILING,
     PROGRESS,
+    PROVED,
     RETRIES,
     STARTS,
     TASKS,
@@ -474,7 +477,9 @@ def check(state: State) -> None:
         held = balances.held(state, task.submitter, escrow_reason(task_id))
         if held != task.escrow or (task.status in LIVE) != (held > 0):
             raise InvariantBroken(f"task {task_id.hex()} is {task.status} with {task.escrow} in escrow, {held} held")
-        if (workers.locked(state, task.solver, task_id) > 0) != (task.status in WITH_SOLVER) and task.solver:
+        has_proof = task.status in (PROVED, AUDITING, DISPUTED)  # the proofs pallet checks that lock
+        is_locked = workers.locked(state, task.solver, task_id) > 0
+        if task.solver and not has_proof and is_locked != (task.status in WITH_SOLVER):
             raise InvariantBroken(f"task {task_id.hex()} is {task.status}, and its solver's lock does not say so")
         if task.deadline and (task_id not in pending or (task.deadline <= now and not is_behind)):
             raise InvariantBroken(f"task {task_id.hex()} is {task.status} past its deadline {task.deadline} at {now}")

@@ -231,7 +231,9 @@ def settle(
 
     solver_paid = estimate.gas * task.price
     solver_window_pay = compute_window_pay(options, estimate.solver_lock, estimate.listing_fee)
-    task = pay(ctx, task, task.solver, workers.SOLVER, solver_paid + solver_window_pay)
+    # A private task that waited a week for its audit has paid the fee already (`proofs.overdue`).
+    paid_before = sum(payment.amount for payment in task.payments if payment.role == PaymentRole.SOLVER)
+    task = pay(ctx, task, task.solver, workers.SOLVER, solver_paid - paid_before + solver_window_pay)
 
     verifier_window_pay = compute_window_pay(options, estimate.verifier_lock, estimate.listing_fee)
     verifiers_paid = 0

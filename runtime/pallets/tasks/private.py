@@ -65,6 +65,6 @@ def enter_private(ctx: Context, origin: AccountId, args: SubmitFor, options: Opt
 
 
 def may_audit_own(state: State, task: Task) -> bool:
-    """Return whether the submitter may be drawn to audit a proof that no verifier has passed. Only an audit can refute
-    a tolerant proof, and no outsider can audit a private one."""
+    """Return whether the submitter may be drawn to audit a proof that finds no verifier. Only an audit can refute a
+    tolerant proof, no outsider can audit a private one, and its solver is paid after a week."""
     return task.spec.mode == TOLERANT and groups.is_private(state, compute_task_id(task.spec))

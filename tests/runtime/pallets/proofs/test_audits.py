@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from solvent.runtime.codec import replace
-from solvent.runtime.pallets import balances, disputes, proofs, tasks, workers
+from solvent.runtime.pallets import balances, proofs, tasks, workers
 from tests.runtime.market.market import BOND, SOLVERS, SPEC, SUBMITTER, TOKEN, VERIFIERS, Market, secret_of
 from tests.runtime.market.tolerant import Tolerant
 from tests.support.chain import account
@@ -136,43 +136,6 @@ def test_a_fail_that_is_not_followed_by_a_dispute_costs_half_the_fee() -> None:
     assert market.audit(liar).status == "replaced"
     market.skip(1)
     assert len(market.auditors("drawn")) == 1
-
-
-def test_with_one_audit_passed_and_nobody_left_the_task_continues() -> None:
-    market = Market(verifiers=2).to_opened()
-    silent, awake = market.auditors()
-    market.give_verdict(awake)
-    for _ in range(30):
-        market.skip(1)
-        if ended := market.events(proofs.SearchEnded):
-            break
-    assert ended == [proofs.SearchEnded(market.task, 1, 2)]
-    market.until("settled")
-    verifiers = [payment.account for payment in market.record.payments if payment.role == "verifier"]
-    assert verifiers == [account(awake)]
-    assert account(silent) not in verifiers
-
-
-def test_a_solver_is_paid_though_nobody_audits_its_proof_and_the_audits_cost_nothing() -> None:
-    market = Market(verifiers=2).to_auditing()
-    solver, fee, before = market.solver, market.record.estimate.gas * market.record.price, market.owned(SUBMITTER)
-    began = market.number
-    market.until("settled")
-    assert market.number - began > 2 * workers.parameters(market.state).verifier_search_blocks
-    assert [payment.role for payment in market.record.payments] == ["solver", "treasury", "refund"]
-    assert before - market.owned(SUBMITTER) == fee + fee * 2 // 100
-    assert (market.worker(solver).locked, market.worker(solver).completed) == (0, 1)
-    assert proofs.is_unaudited(market.board)
-
-
-def test_a_submitter_may_challenge_an_unaudited_proof() -> None:
-    market = Market(verifiers=2).to_auditing()
-    while market.board.phase != "window":
-        market.skip(1)
-    hidden = disputes.commitment_of(market.task, 1, bytes(32), account(SUBMITTER))
-    market.submit(SUBMITTER, disputes.Commit(market.task, hidden))
-    market.reject(market.solver, disputes.Commit(market.task, hidden), "RoleConflict")
-    assert market.board.commitments == 1
 
 
 def test_verifiers_with_too_little_stake_audit_if_nobody_else_does() -> None:
