@@ -292,15 +292,6 @@ def test_playing_against_oneself_costs_at_least_half_the_stake() -> None:
     assert market.owned(solver) + market.owned(ANNA) == together - fee - (stake - stake // 2)
 
 
-def test_with_a_dispute_open_an_unaudited_proof_waits_for_its_outcome() -> None:
-    market = Market(verifiers=2).to_auditing()
-    open_dispute(market, ANNA, 1)
-    market.skip(20)
-    assert market.record.status == "disputed"
-    lose(market, ANNA, 1)
-    market.until("settled")
-
-
 def test_the_solver_of_a_refuted_attempt_cannot_challenge_the_next() -> None:
     market = Market(solvers=2, verifiers=5).to_window()
     first = market.solver

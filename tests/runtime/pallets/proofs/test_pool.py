@@ -173,10 +173,10 @@ def test_if_the_pool_never_returns_the_rest_audits_the_solver_is_paid_and_the_re
     assert market.drawn_pool.waited_out
 
 
-def test_if_every_verifier_leaves_the_solver_is_paid_as_unaudited() -> None:
+def test_if_every_verifier_leaves_the_proof_waits_and_no_pool_is_recorded() -> None:
     market = VerifierPoolMarket().prove_without(VERIFIERS)
-    market.until("settled")
-    assert market.record.payments[0].account == account(SOLVERS[0])
+    market.skip(WAIT + 30)
+    assert (market.board.phase, market.record.payments) == ("searching", ())
     assert not proofs.POOLS.contains(market.state, market.task)
 
 
