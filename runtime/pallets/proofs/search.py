@@ -24,7 +24,7 @@ class Search(Record):
     """The search for one proof's verifiers, over all its draws."""
 
     begun: U63
-    """The clock height at which the first draw was scheduled."""
+    """The block in which the proof was registered; for one from before runtime version 8, that of the upgrade."""
     absent: tuple[AccountId, ...]
     """The verifiers that may return, in the order in which they left."""
     next_return: U63

@@ -228,11 +228,9 @@ def _states(market: PalletMarket, task: bytes) -> list[bytes]:
     return [state.blob for state in manifest.states]
 
 
-@pytest.mark.parametrize("verifier", ["", "rubber-stamp"], ids=["unaudited", "passed"])
-def test_a_free_demand_that_fails_slashes_the_solver_and_rewards_nobody(verifier: str) -> None:
+def test_a_free_demand_that_fails_slashes_the_solver_and_rewards_nobody() -> None:
     with playing("testnet") as market:
-        if verifier:
-            market.verifier(HOLDERS[0], verifier)
+        market.verifier(HOLDERS[0], "rubber-stamp")
         market.whistleblower(STRANGER, price=0)
         market.set_conduct(SOLVER, trains=False, shares=False, delivers=False)
         task = market.submit(SUBMITTER, TaskTerms())

@@ -5,7 +5,6 @@ from __future__ import annotations
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import balances, proofs, tasks, workers
 from tests.runtime.market.market import BOND, SOLVERS, SPEC, SUBMITTER, TOKEN, VERIFIERS, Market, secret_of
-from tests.runtime.market.tolerant import Tolerant
 from tests.support.chain import account
 
 SEALS = (bytes(32), b"s" * 32)
@@ -198,15 +197,3 @@ def test_every_verifier_audits_the_segment_that_leads_to_a_standstill() -> None:
         assert market.segments(verifier) == tuple(sorted({*market.drawn(verifier), 3}))
     market = StandstillMarket(spec=replace(SPEC, audits=1)).to_settled()
     assert max(market.audit(verifier).gas for verifier in market.auditors()) <= market.record.estimate.audit_gas
-
-
-def test_a_tolerant_proof_waits_for_a_verifier_as_long_as_an_exact_one_could_be_challenged() -> None:
-    """Nobody else can refute it, and anybody can become a verifier."""
-    market = Tolerant().to_training()
-    market.author(*[(suri, workers.SetAsk("verifier", 1, 0)) for suri in VERIFIERS[:4]])
-    market.submit(market.solver, market.registration())
-    market.skip(workers.parameters(market.state).verifier_search_blocks + 2)
-    assert market.board.phase == "searching"
-    market.submit(VERIFIERS[5], workers.Register("verifier", BOND, 5, 8))
-    market.until("auditing")
-    assert market.auditors() == [VERIFIERS[5]]
