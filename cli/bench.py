@@ -364,6 +364,7 @@ def privacy(quick: bool, as_json: bool, pictures: Path | None, only: str | None)
 @click.option("--costs", is_flag=True, help="Only compare an honest task's cost on the sealed runtime and the draft.")
 @click.option("--games", type=click.IntRange(1), help="Stop after this many games, or when the time is up.")
 @click.option("--accidents", is_flag=True, help="Play only games in which workers restart or lose their files.")
+@click.option("--real-week", is_flag=True, help="Give workers the real week, instead of one of six hours.")
 @click.option(
     "--replay",
     default="",

@@ -117,7 +117,7 @@ def test_a_cheat_recovers_at_most_half_of_its_stake_and_only_a_quarter_with_an_h
 
 
 def test_winners_beyond_the_counted_ones_do_not_change_the_shares() -> None:
-    market = DisputeMarket(clock_blocks=30)
+    market = DisputeMarket(clock_blocks=60)
     roles = (market.solver, *market.auditors())
     people = (ALICE, BOB, *VERIFIERS, *(f"//Solver{number}" for number in range(8)))
     crowd = [suri for suri in people if suri not in roles][:10]
@@ -125,6 +125,7 @@ def test_winners_beyond_the_counted_ones_do_not_change_the_shares() -> None:
     market.author(*[(who, market.commitment(who)) for who in crowd])
     market.to_hearing()
     market.author(*[(who, disputes.Reveal(first + place, 2, SALT)) for place, who in enumerate(crowd)])
+    market.play(0)
     voided = until_void(market)
     assert len(voided.challengers) == 8
     assert voided.share == market.record.estimate.solver_lock // 2 >> 7

@@ -40,7 +40,7 @@ def test_a_solver_that_stops_responding_about_a_true_claim_ruins_no_verifier() -
         assert account(suri) not in dispute_market.record.excluded, "it may audit the next proof"
     assert dispute_market.owned(dispute_market.accused) < dispute_market.rich[dispute_market.accused] - lock + 10**9
     assert [(one.role, one.amount) for one in dispute_market.record.slashes] == [("solver", lock)]
-    assert {one.role for one in dispute_market.record.payments} == {"challenger", "audit_repaid"}
+    assert {one.role for one in dispute_market.record.payments} == {"audit_repaid"}
     dispute_market.to_window()
     assert statuses(dispute_market) == {"passed"}
 

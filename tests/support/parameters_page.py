@@ -188,11 +188,11 @@ ROWS = (
     Row("market.verdict_blocks", "a verifier's time to give its verdict"),
     Row(
         "market.dispute_opening_blocks",
-        "a verifier's time to publish its witness, or to open a dispute, on `dev`; elsewhere, a week",
+        "a verifier's time to open its witness or a dispute; a week except on `dev`",
     ),
     Row(
         "market.accusation_blocks",
-        "a solver's time to contest the verdict *fail* in a tolerant task, on `dev`; elsewhere, a week",
+        "a solver's time to contest an accusation; a week except on `dev`",
     ),
     Row("market.challenge_blocks", "time to challenge a proof (the challenge window)"),
     Row("market.profile_blocks", "time to challenge a noise profile"),

@@ -167,6 +167,7 @@ def time_out(chain: MemoryChain, number: int, silent: Party) -> MemoryChain:
     dispute, game = disputes.require_open(state, number)
     if turn(game) is not silent:
         disputes.GAMES.put(state, number, replace(game, phase=TURN_OF[silent]))
+    disputes.DISPUTES.put(state, number, replace(dispute, deadline=fork.clock))
     TIMEOUTS.schedule(state, fork.clock, Timeout(number, dispute.moves))
     fork.commit(state)
     for _ in range(TIMEOUT_BLOCKS):

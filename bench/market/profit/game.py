@@ -19,6 +19,7 @@ from solvent.bench.market.profit.findings import CRASH, DEFECT, ENDLESS, Fault, 
 from solvent.bench.market.profit.forgeries import Forger
 from solvent.bench.market.profit.judge import Judge
 from solvent.bench.market.profit.model_demands import NEEDLESS, demand_models
+from solvent.bench.market.profit.outages import Outages
 from solvent.bench.market.profit.presence_checks import is_free_renewal
 from solvent.bench.market.profit.strategies import Strategy, Trigger
 from solvent.bench.market.profit.world import LEADER, SUBMITTER, World
@@ -30,7 +31,9 @@ from solvent.runtime.codec import Record
 from solvent.runtime.pallets.tasks.storage import OVER
 
 MAX_BLOCKS = 500_000
-"""Blocks after which every task must have ended: eleven days."""
+"""Blocks after which every task must have ended, besides `MAX_WEEKS`: eleven days."""
+MAX_WEEKS = 30
+"""The weeks for which cheats can hold a task: each attempt for one, and a day more for each move."""
 MAX_WAIT_BLOCKS = 100
 """Blocks for which a submitter lets a task wait for a worker."""
 WAITING = ("pooled", "profiling")
@@ -66,6 +69,7 @@ class Game:
         self.judge = Judge(self.world, self.coalition)
         self._accidents = Accidents(self.world, strategy, self.judge.checks.counts, log)
         self._absences = Absences(self.world, strategy, log)
+        self._outages = Outages(self.world, strategy, log)
         self._forger = Forger(self.world, strategy, self.judge.checks.counts)
         self._reusable: dict[bytes, Order] = {}
         """The coalition's tasks that it cancels once a proof is refuted, to submit them again."""
@@ -120,7 +124,7 @@ class Game:
                 self._submit(who, kind)
                 for _ in range(STAGGER):
                     self._block(wait=False)
-        self._run(self._is_over, MAX_BLOCKS)
+        self._run_to_end()
         self._reuse_ids()
         if self.setting.election and self.world.voters:
             parameters = self.rules.governance.parameters(self.market.state)
@@ -177,7 +181,7 @@ class Game:
         self.judge.checks.counts["reused task ids"] += sum(
             type(event).__name__ == "Submitted" for event in self._events
         )
-        self._run(self._is_over, MAX_BLOCKS)
+        self._run_to_end()
 
     def _list_tasks(self) -> list[bytes]:
         return [*self._tasks, *self.coalition.mixed.sham_tasks, *self._forger.tasks]
@@ -185,6 +189,10 @@ class Game:
     def _is_over(self) -> bool:
         is_ended = all(task is None or task.status in OVER for task in map(self.world.find, self._list_tasks()))
         return is_ended and not self.coalition.backlog and not self._forger.has_calls
+
+    def _run_to_end(self) -> None:
+        week = self.rules.disputes.parameters(self.market.state).clock_blocks
+        self._run(self._is_over, MAX_BLOCKS + MAX_WEEKS * week)
 
     def _run(self, until: Callable[[], bool], blocks: int) -> None:
         end = self.market.number + blocks
@@ -245,7 +253,8 @@ class Game:
             return
         if self.coalition.looks_ahead:  # it acts in the block before the one whose hooks handle the deadline
             limit = min(limit, market.number + max(market.chain.next_deadline() - market.clock - 1, 1))
-        self._observe(market.advance(min(limit, self._accidents.next_block, self._absences.next_block)))
+        planned = (self._accidents.next_block, self._absences.next_block, self._outages.next_block)
+        self._observe(market.advance(min(limit, *planned)))
 
     def _observe(self, sent: Sequence[Sent]) -> None:
         events = [event for event in self.market.events() if type(event).__name__ not in NOISE]
@@ -272,6 +281,7 @@ class Game:
             self._forger.observe(events, sent)
             self._accidents.observe(events)
         self._absences.observe(events)
+        self.judge.faults += self._outages.observe(events)
         self._upgrade_if_due()
 
     def _upgrade_if_due(self) -> None:

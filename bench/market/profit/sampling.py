@@ -111,6 +111,11 @@ ABSENT_BLOCKS = (250, 700, 2_000, 2_000, 4_000)
 """From too few for any rule to over two leases."""
 STAGES = ("Submitted", "Assigned", "Accepted", "ProofRegistered", "AuditAccepted", "WindowOpened")
 """The events after which a task's fields are copied, or its keys rotated."""
+OUTAGES = {
+    "solver": ("ProofRegistered", "AuditOpened", "VerdictGiven", "WindowOpened", "DisputeOpened"),
+    "verifier": ("VerdictGiven", "WindowOpened", "RevealingBegan", "DisputeOpened"),
+}
+"""The events after which an honest worker is switched off, by role."""
 FEES = {DEFAULT_BOND: (3, 10, 30, 60, 100, 150, 300), LARGE_BOND: (1_000,)}
 """By the honest workers' bond: from tasks that lock little of it to tasks that lock more than all of it."""
 LARGE_SEGMENTS = (10, 24, 48, 48, 96)
@@ -380,6 +385,23 @@ def draw_absences(seed: int) -> Strategy:
         exodus = Tactic("vanish", how="verifier", trigger="Submitted", early=True, size=2 * max(ABSENT_BLOCKS))
         tactics = [exodus, *(tactic for tactic in tactics if tactic.trigger != "AskChanged")]
     return Strategy(seed, setting, tuple(tactics))
+
+
+def draw_outage(rng: Random) -> Strategy:
+    """Draw a game in which members cheat, and honest workers are away for almost their week."""
+    setting = Setting(
+        preset=rng.choice(("mainnet", "testnet")),
+        tasks=_draw_tasks(rng, 1),
+        segments=4,
+        percent=UNDER_A_FIFTH,
+        most_solvers=True,
+        full_audit=rng.random() < 0.5,
+    )
+    cheats = [Tactic("cheat", how=rng.choice(list(chain(*CHEATS.values()))))]
+    staffed = _staff(rng, setting, cheats)
+    roles = rng.sample(list(OUTAGES), rng.choice((1, 2)))
+    outages = (Tactic("outage", how=role, trigger=rng.choice(OUTAGES[role]), size=95) for role in roles)
+    return staffed._replace(tactics=(*staffed.tactics, *outages))
 
 
 def _staff(rng: Random, setting: Setting, tactics: Sequence[Tactic]) -> Strategy:

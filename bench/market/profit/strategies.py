@@ -19,7 +19,8 @@ MISHAPS = ("accident", "copy", "rotate", "reuse")
 """The tactics that need a setting with ``accidents``."""
 PRESENCE = ("vanish", "renew", "fill")
 """The tactics of `absences`."""
-TACTIC_KINDS = ("cheat", "omit", "delay", "alter", "burst", "repeat", "flood", "steer", *MIXED, *MISHAPS, *PRESENCE)
+PLANNED = ("cheat", "omit", "delay", "alter", "burst", "repeat", "flood", "steer")
+TACTIC_KINDS = (*PLANNED, *MIXED, *MISHAPS, *PRESENCE, "outage")
 SKIPPING = ("no replay", "half of the replays", "half of the replays, leaves if sampled")
 """How verifiers save replays."""
 HIDDEN_SEGMENT = "one false segment, its start withheld"
@@ -142,6 +143,8 @@ class Setting(NamedTuple):
     """Whether the network is made for `PRESENCE`: members compute as slowly as honest workers."""
     idle_blocks: int = 0
     """The blocks before the first task, in which asks can lapse."""
+    week_hours: int = 6
+    """How long a worker with a stake may be away, unless the chain has one author. The real week costs much CPU."""
 
 
 class Tactic(NamedTuple):
@@ -168,6 +171,7 @@ class Tactic(NamedTuple):
       it is ``early``, and otherwise each within the time of a training.
     - ``renew``: members renew their asks, whether that is due or not (`RENEWALS`).
     - ``fill``: after ``trigger``, no worker's ordinary call gets into the next ``size`` blocks.
+    - ``outage``: after ``trigger``, a task's honest workers in the role ``how`` are off for ``size`` percent of a week.
 
     Bursts, repeats, floods and renewals follow the event ``trigger``, or come in the last block before it if they are
     ``early``. For them, an empty trigger is any event.
@@ -198,6 +202,7 @@ class Tactic(NamedTuple):
             "rotate": f"rotate to {self.how} {when}",
             "reuse": "reuse a pruned task id",
             "vanish": f"{self.how}s vanish for {self.size:,} blocks after {self.trigger}",
+            "outage": f"honest {self.how}s are off for {self.size} % of their week after {self.trigger}",
             "renew": f"renew {self.how} {when}",
             "fill": f"fill {self.size:,} blocks after {self.trigger}",
         }
@@ -252,6 +257,7 @@ def parse_strategy(text: str) -> Strategy:
             "copy": tuple(COPIES),
             "rotate": ROTATIONS,
             "vanish": ROLES,
+            "outage": ROLES[:2],
             "renew": RENEWALS,
         }
         for kind, known in choices.items():

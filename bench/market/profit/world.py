@@ -23,6 +23,7 @@ from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.verifier import Verifier
+from solvent.runtime.codec import replace
 from solvent.runtime.governance_parameters import initial_parameters
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import proxy, system, tasks
@@ -65,6 +66,8 @@ MEMBER_SPEED = 10**9
 """What members promise if their tasks ask for a speed, in operations per second. Honest workers promise none."""
 TERM = 1_200
 """Blocks of a council's term in a game with an election, whose other waits are scaled alike."""
+WEEK_SINCE = 8
+"""The first runtime version that gives a worker a week."""
 TIMES = {"consensus": {"beacon_outputs": 3, "epoch_slots": 5_000}, "market": {"verifier_search_blocks": 400}}
 """So that fewer blocks are executed: longer sessions, a shorter search for verifiers, and a shorter beacon, which can
 still be read before it is used."""
@@ -154,6 +157,8 @@ class World:
         elif setting.absences:
             times = self._slow_down(times)
         self.market = PalletMarket(rules, setting.preset, balances, seed, faster, times)
+        self._faster = faster
+        self._scale_week()
         if setting.election:  # the first votes come after the scaled waits, too
             governance = rules.governance.parameters(self.market.state)
             self._schedule_first_votes(governance.term_blocks, governance.launch_blocks)
@@ -262,6 +267,18 @@ class World:
         """Continue under a later runtime version."""
         self.rules = rules
         self.market.upgrade(rules)
+        self._scale_week()
+
+    def _scale_week(self) -> None:
+        """Shorten the week to the setting's, as far as the game's other waits are shortened."""
+        state = self.market.state
+        network = self.rules.system.parameters(state)
+        if self.rules.version < WEEK_SINCE or network.block.instant_finality:
+            return
+        week = self.setting.week_hours * 3_600_000 // network.block.slot_milliseconds // self._faster
+        clocks = replace(network.disputes, clock_blocks=max(week, network.disputes.reveal_blocks))
+        self.rules.system.PARAMETERS.put(state, replace(network, disputes=clocks))
+        self.market.chain.commit(state)
 
     def end_unbonding(self) -> None:
         """Let all that is unbonding be due now, as if it had been unbonded before the game."""

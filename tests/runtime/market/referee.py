@@ -12,6 +12,7 @@ from solvent.runtime.pallets import disputes, proofs
 from solvent.runtime.pallets.disputes.outcome import resolve, silence
 from solvent.runtime.pallets.proofs.storage import REVEALING
 from solvent.runtime.vm.job import Claim
+from tests.runtime.market.market import SUBMITTER, Market
 from tests.support import probe
 
 PALLET = Pallet("referee")
@@ -93,3 +94,9 @@ def lose(ctx: Context, origin: bytes, args: Lose) -> None:
 
 registered = partial(probe.registered, PALLET)
 """The pallet is part of the runtime inside the block."""
+
+
+def refute(market: Market, number: int = 0) -> None:
+    """Let the challenger win a dispute by the chain's arithmetic, and not by the defender's silence."""
+    with registered():
+        market.submit(SUBMITTER, Decide(number, Party.CHALLENGER, Reason.WRONG_RESULT))

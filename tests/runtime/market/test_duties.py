@@ -63,6 +63,7 @@ class Market(PalletMarket):
     def __init__(self, version: int = system.RULES_VERSION, preset: str = "mainnet", **parameters: Any) -> None:
         people = dict.fromkeys((SOLVER, VERIFIER, SUBMITTER, BANK, *STRANGERS), 10 * BOND)
         no_holders = {"blobs": {"receipts": 0}}
+        parameters["disputes"] = {"clock_blocks": 180, **parameters.get("disputes", {})}
         super().__init__(Rules.of(version), preset, people, faster=10, parameters=no_holders | parameters)
         self.calls: list[Sent] = []
 

@@ -57,7 +57,7 @@ def disputing() -> tuple[Market, str]:
 def test_a_verifier_that_is_right_needs_no_money_to_prove_it() -> None:
     market, verifier = disputing()
     before, stake = market.owned(verifier), market.record.estimate.solver_lock
-    market.submit(SUBMITTER, referee.Decide(0, "challenger", "silence"))
+    market.submit(SUBMITTER, referee.Decide(0, "challenger", "wrong_result"))
     market.until("pooled")
     assert market.worker(verifier).bond == BOND
     assert market.owned(verifier) >= before + stake // 2
@@ -79,7 +79,7 @@ def test_a_verifier_that_is_wrong_pays_the_whole_dispute_though_other_jobs_lock_
     market, verifier = disputing()
     commit_bond(market, verifier)
     bond, before = disputes.require_open(market.state, 0)[0].bond, market.owned(market.solver)
-    market.submit(SUBMITTER, referee.Decide(0, "defender", "silence"))
+    market.submit(SUBMITTER, referee.Decide(0, "defender", "operand_confirmed"))
     (decided,) = market.events(DisputeDecided)
     assert decided.bond == bond
     assert market.worker(verifier).bond == BOND - bond - market.record.estimate.verifier_lock
@@ -95,7 +95,7 @@ def test_a_verifier_that_wrongly_fails_a_tolerant_initialisation_pays_the_whole_
     market.submit(verifier, market.verdict(verifier, 0))
     market.submit(verifier, disputes.Open(market.task, 0))
     bond, before = disputes.require_open(market.state, 0)[0].bond, market.owned(market.solver)
-    market.submit(SUBMITTER, referee.Decide(0, "defender", "silence"))
+    market.submit(SUBMITTER, referee.Decide(0, "defender", "operand_confirmed"))
     assert market.owned(market.solver) - before == bond - disputes.parameters(market.state).bond // 2
 
 
@@ -113,7 +113,7 @@ def test_in_a_job_without_a_reserve_a_verifier_pays_as_far_as_its_bond_backs_no_
     market.give_verdict(verifier, segment)
     market.submit(verifier, disputes.Open(market.task, segment))
     bond, before = disputes.require_open(market.state, 0)[0].bond, market.owned(market.solver)
-    market.submit(SUBMITTER, referee.Decide(0, "defender", "silence"))
+    market.submit(SUBMITTER, referee.Decide(0, "defender", "operand_confirmed"))
     (decided,) = market.events(DisputeDecided)
     assert decided.bond == min(bond, spare)
     assert market.worker(verifier).bond == BOND - decided.bond - market.record.estimate.verifier_lock
@@ -142,7 +142,7 @@ def test_an_accused_solver_that_is_wrong_pays_the_whole_dispute_out_of_its_reser
     commit_bond(market, solver)
     market.submit(solver, market.contest(verifier, market.accuse(verifier)))
     bond = disputes.require_open(market.state, 0)[0].bond
-    market.submit(SUBMITTER, referee.Decide(0, "defender", "silence"))
+    market.submit(SUBMITTER, referee.Decide(0, "defender", "operand_confirmed"))
     assert [decided.bond for decided in market.events(DisputeDecided)] == [bond]
 
 

@@ -8,6 +8,7 @@ from solvent.runtime.codec import Record, replace
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets import disputes, profiles, tasks
 from solvent.runtime.vm.noise import judge_noise
+from tests.runtime.market import referee
 from tests.runtime.market.market import BOND, NAMES, SOLVERS, SUBMITTER, VERIFIERS, Market
 from tests.runtime.market.tolerant import TOLERANT, Tolerant
 from tests.runtime.pallets.profile_challenges import ANNA, BERT, challenge, reveal_call, to_hearing
@@ -132,6 +133,7 @@ def test_a_refuted_profile_costs_the_verifier_its_lock_and_the_task_is_profiled_
     market.submit(ANNA, reveal_call(market, 0, 5))
     before, dispute = market.owned(ANNA), market.dispute()
     assert (dispute.kind, dispute.part, dispute.defender) == ("profile", 5, account(liar))
+    referee.refute(market)
     event = market.until_event(profiles.ProfileRefuted)
     assert (event.winners, event.share, event.slashed) == ((account(ANNA),), lock // 2, lock)
     assert market.owned(ANNA) == before + lock // 2
@@ -167,6 +169,7 @@ def test_challengers_that_refute_a_profile_share_the_reward_and_one_that_never_r
     for number, who, part in ((1, BERT, 0), (0, ANNA, 2), (2, others[0], 2)):
         market.submit(who, reveal_call(market, number, part))
     poor = market.owned(others[1])
+    referee.refute(market)
     event = market.until_event(profiles.ProfileRefuted, 100)
     assert (set(event.winners), event.share) == ({account(one) for one in (ANNA, BERT, others[0])}, lock // 8)
     while disputes.COMMITMENTS.contains(market.state, 3):

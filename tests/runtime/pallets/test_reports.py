@@ -6,6 +6,7 @@ import pytest
 
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import disputes, proofs, reports, tasks
+from tests.runtime.market import referee
 from tests.runtime.market.market import BOND, SUBMITTER, WHISTLEBLOWERS, Market, secret_of
 from tests.runtime.market.tolerant import TOLERANT, Tolerant, pack_distances, tensor
 from tests.runtime.pallets.report_challenges import SALT, challenge, reveal_call
@@ -78,7 +79,7 @@ def test_an_accusation_that_nobody_refutes_voids_the_proof_and_costs_the_solver_
     market.submit(other, market.verdict(other))
     market.until("pooled")
     assert market.owned(solver) == poor - stake
-    assert market.owned(verifier) == before + stake // 2 + gas * market.spec.price_limit
+    assert market.owned(verifier) == before + gas * market.spec.price_limit
     assert market.worker(verifier).faults == 0
     assert market.record.status == "pooled"
     assert account(solver) in market.record.excluded
@@ -94,6 +95,7 @@ def test_a_solver_refutes_a_lying_verifier_and_another_one_audits_that_segment()
     assert (market.record.status, market.dispute().defender) == ("disputed", account(liar))
     bond = market.dispute().bond
     rich = market.owned(solver)
+    referee.refute(market)
     assert market.until_decided().status == "challenger_won"
     market.skip(1)
     assert market.owned(solver) == rich + lock // 2
@@ -131,7 +133,7 @@ def test_sham_disputes_neither_save_a_cheat_nor_hold_up_its_end() -> None:
     market.report_all(other)
     market.submit(other, market.verdict(other))
     market.until("pooled", 5)
-    assert market.owned(verifier) > before + bonds
+    assert before < market.owned(verifier) < before + bonds, "it is paid for its audit, and not for the silence"
     assert market.record.slashes[0] == tasks.Payment(account(solver), "solver", market.record.estimate.solver_lock)
 
 
@@ -147,7 +149,7 @@ def test_a_whistleblower_refutes_a_false_pass_and_the_proof_is_audited_again() -
     market.submit(ANNA, reveal_call(market, liar, segment, 3))
     assert market.dispute().part == 3
     before = market.owned(ANNA)
-    market.until_decided()
+    referee.refute(market)
     market.skip(1)
     assert market.owned(ANNA) == before + lock // 2
     assert market.audit(liar).status == "replaced"
@@ -166,6 +168,7 @@ def test_all_challengers_that_refute_a_verifier_share_the_reward_whichever_claim
     for number, (who, segment, part) in enumerate(challenges):
         market.submit(who, reveal_call(market, liar, segment, part, number))
     lock, before = market.stake(liar), market.owned(ANNA)
+    referee.refute(market)
     while not (refuted := market.events(proofs.VerifierRefuted)):
         market.skip(1)
     assert refuted[0].challengers == tuple(account(who) for who in (friend, ANNA, BERT))
@@ -180,7 +183,7 @@ def test_a_cheat_that_lets_an_accomplice_accuse_it_falsely_pays_for_another_audi
     segment, lock = market.accuse(puppet), market.stake(puppet)
     market.submit(solver, market.contest(puppet, segment))
     together = market.owned(solver) + market.owned(puppet)
-    market.until_decided()
+    referee.refute(market)
     market.skip(1)
     assert market.owned(solver) + market.owned(puppet) == together - (lock - lock // 2)
     assert market.board.required == (segment,)

@@ -11,6 +11,7 @@ from solvent.runtime.pallets import balances, disputes, jackpot, proofs, treasur
 from solvent.runtime.pallets.proofs.rewards import jackpot_share
 from solvent.runtime.pallets.transaction_payment import FeePaid
 from solvent.runtime.trees import hash_tagged
+from tests.runtime.market import referee
 from tests.runtime.market.market import FALSE, NAMES, SPEC, SUBMITTER, VERIFIERS, WHISTLEBLOWERS, Market
 from tests.runtime.pallets.jackpot.pot_markets import ALWAYS, FULL, NEVER, FullPotMarket
 from tests.support.chain import account
@@ -155,7 +156,7 @@ def test_a_copied_commitment_cannot_be_opened_and_loses_what_the_audit_pays() ->
     assert balances.free(market.state, treasury.POT) == pot + forfeited[0].bond
 
 
-def test_a_verifier_that_withholds_loses_its_lock_to_its_challengers_and_is_replaced() -> None:
+def test_a_verifier_that_withholds_loses_its_lock_to_nobody_and_is_replaced() -> None:
     market = FullPotMarket(ALWAYS)
     silent, lock = market.verifier, market.stake(market.verifier)
     assert lock == market.record.estimate.verifier_lock
@@ -166,9 +167,8 @@ def test_a_verifier_that_withholds_loses_its_lock_to_its_challengers_and_is_repl
     anna = market.owned(ANNA)
     while not (refuted := market.events(jackpot.WitnessRefuted)):
         market.skip(1)
-    share = lock // 2
-    assert (refuted[0].reason, refuted[0].slashed, refuted[0].share) == ("withheld its witness", lock, share)
-    assert market.owned(ANNA) == anna + share
+    assert (refuted[0].reason, refuted[0].slashed, refuted[0].share) == ("withheld its witness", lock, 0)
+    assert market.owned(ANNA) == anna
     assert market.owned(silent) == bond - lock
     assert market.audit(silent).status == "replaced"
     market.skip(2)
@@ -221,7 +221,7 @@ def test_commitments_that_break_a_rule_are_refused() -> None:
     market.reject(BERT, market.commitment(BERT, FALSE), "NotChallengeable")
 
 
-def test_a_verifier_that_loses_to_an_accomplice_by_silence_pays_the_honest_challengers_as_well() -> None:
+def test_a_verifier_that_plays_only_against_an_accomplice_pays_the_honest_challengers_as_well() -> None:
     """The verifier stands by what no replay gives; two found the same truth, and its friend says something else."""
     market = FullPotMarket(NEVER)
     found = hash_tagged(b"test:found", b"")
@@ -235,6 +235,7 @@ def test_a_verifier_that_loses_to_an_accomplice_by_silence_pays_the_honest_chall
     assert [dispute.kind for _, dispute in disputes.DISPUTES.items(market.state)] == ["witness"] * 3
     lock = market.stake(market.verifier)
     anna = market.owned(ANNA)
+    referee.refute(market)
     while not (refuted := market.events(jackpot.WitnessRefuted)):
         market.skip(1)
     assert (refuted[0].slashed, refuted[0].share) == (lock, lock // 8)
