@@ -51,8 +51,7 @@ def result(
 
     A run's name stands for the weights that the run ended with: its best part's, if its trainer went back to those.
 
-    With --from, it first waits for settlement, and demands the model if the solver withholds it. The run's --budget
-    does not cap what a demand costs; `solvent task resume` demands within it.
+    With --from, it first waits for settlement, and tells the network once this machine has its own copy.
     """
     from solvent.ml.training.saved_models.folder_update import validate_destination
     from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
@@ -130,12 +129,12 @@ def _require_over(client: Client, task_id: bytes) -> None:
     """End the command if the task has not ended."""
     status = take_snapshot(client, task_id).task.status
     if status not in OVER:
-        advice = "With --from, this command waits for that, and demands the model if it is withheld"
+        advice = "With --from, this command waits for that"
         fail(f"task {task_id.hex()} is {status}; there is a model once it is settled. {advice}")
 
 
 def _await_model(client: Client, task_id: bytes, secret_key: bytes, display: Display) -> None:
-    """Follow a task until it ends, and demand its model if that is withheld."""
+    """Follow a task until it ends, and download its model."""
     label = task_label(task_id)
     update_ends = fetch_update_ends(client, take_snapshot(client, task_id).task.spec)
     key_watch = KeyWatch.of_task(client, task_id, secret_key)

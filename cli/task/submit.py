@@ -23,6 +23,7 @@ from solvent.ml.submitter.accounting.task_names import require_public_name
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.launch.cost_cap import choose_limit, create_within_budget, fit_quote
 from solvent.ml.submitter.run import SINGLE, Run
+from solvent.ml.submitter.tasks.placed_models import describe_keeping
 from solvent.ml.submitter.tasks.private_tasks import explain_allowlist_shortage, resolve_allowlist
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 
@@ -38,15 +39,14 @@ from solvent.ml.submitter.tasks.task_files import tasks_folder
     help="URL of the state for --continue or --fine-tune, as `task result --state` writes it; repeatable.",
 )
 @click.option("--name", "called", help="Public name on chain. Default: FILE's name, kept on this machine only.")
-@click.option("--wait", is_flag=True, help="Follow the task until it ends, and demand its model if that is withheld.")
+@click.option("--wait", is_flag=True, help="Follow the task until it ends, and download its model.")
 def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | None, **options: Any) -> None:
     """Submit FILE as one task. The fee is shown first, and held in escrow.
 
     FILE is a Python file, a folder that `compile --out` wrote, or the URL of such a folder (https, http, s3, ipfs or
     file), from which workers then fetch the data.
 
-    A solver that withholds the model goes unpaid only if you demand it in time. --wait and `task resume` do that
-    within --budget; `task watch` and `task result` do it with --from, and pay for it on top.
+    The network keeps the model for a week after the task has settled. `task result` downloads it.
     """
     secret_key = read_secret(suri)
     request = take_request(options, file)
@@ -77,6 +77,7 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
         run.start(limit, public=public_name)
         with explaining_resume(run, suri):
             (task_id,) = run.submit_round()
+            keeping = describe_keeping(client, task_id)
             if not as_json:
                 say(f"Submitted task 0x{task_id.hex()}")
             if options["wait"]:
@@ -90,6 +91,9 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
         say(f"Write its model to a file: solvent task result {quote(run.name)}")
     else:
         say(f"Follow it: solvent task watch {quote(run.name)}")
+        if keeping:
+            say(keeping)
+            return
         say("With the same --from, that command also demands the model if the solver withholds it.")
         if budget is not None:
             say(f"That is paid on top of --budget. To stay within it: {format_resume_command(run, suri)}")

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from solvent.cli.commands import Command
-from solvent.cli.output import fail, print_json
+from solvent.cli.output import fail, print_json, say
 from solvent.cli.suri import read_secret, signer_option
 from solvent.cli.task.fees import read_task_fees
 from solvent.cli.task.options import task_command
@@ -18,6 +18,7 @@ from solvent.ml.submitter.engine.secure_model import secure_model
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.retry import Waiting, log
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch
+from solvent.ml.submitter.tasks.placed_models import describe_keeping
 from solvent.ml.submitter.tasks.snapshots import Snapshot, fetch_update_ends, follow, take_snapshot
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets.proofs import Board
@@ -34,7 +35,7 @@ WATCHING = "Demands the model if it is withheld, and rotates keys if a worker le
 def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_json: bool) -> None:
     """Follow TASK until it ends. The exit code is 0 only if it settled.
 
-    With --from it may pay for a demand or a key rotation, which the run's --budget does not cap. `solvent task resume`
+    With --from it may pay for an appeal or a key rotation, which the run's --budget does not cap. `solvent task resume`
     follows a run within its budget.
     """
     with Client(url) as client:
@@ -60,11 +61,14 @@ def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_jso
                 last_window = snapshot.board
             display.show(label, replace(snapshot, update_ends=update_ends))
         fees = read_task_fees(client, name)
+        keeping = describe_keeping(client, name)
     task = snapshot.task
     if as_json:
         print_json(task_document(name, task, fees=fees) | _progress_document(snapshot))
     else:
         show_payments(task, fees=fees)
+        if keeping:
+            say(keeping)
     if not snapshot.over:
         fail(f"after {timeout:g} seconds the task is still {task.status}; repeat the command to keep following it")
     if task.status != "settled":

@@ -183,16 +183,20 @@ def has_calls_in_mempool(client: Client, signer: bytes) -> bool:
 
 
 def price_demand(client: Client, task_id: bytes) -> int:
-    """Return the most that its submitter pays for a task's final state, if that is delivered on its demand."""
+    """Return the most that its submitter pays for a task's final state, if that is delivered on its demand.
+
+    Where the chain places the model itself, that demand is an appeal, and costs only the fees of its answer.
+    """
     task = client.read(tasks.TASKS, task_id)
+    demand = disputes.DemandState(task_id, tasks.segment_count(task.spec), b"")
+    if client.read(tasks.MODELS, task_id) is not None:
+        return _price_answer(client, demand)
     program = check_bytes(client.read(tasks.PROGRAMS, task.spec.program))
     is_private = bool(client.read(groups.READERS, task_id))
     size = sum(sealed_sizes(program)) if is_private else state_bytes(program)
     frozen = client.read(tasks.FROZEN, task_id)
     if frozen is not None:
         size -= sum(kind.bytes for (_, _, kind), root in zip(program.state, frozen, strict=True) if root)
-
-    demand = disputes.DemandState(task_id, tasks.segment_count(task.spec), b"")
     return _price_delivery(client, task, size) + _price_answer(client, demand)
 
 
@@ -268,6 +272,8 @@ def estimate_demand(client: Client, offer: Offer) -> int:
     """Return the most that a demand for the model of an offer's task costs, besides its own and its answer's fee."""
     from solvent.ml.workers.admission.demand_costs import compute_receipt_fees  # the workers are slow to import
 
+    if client.read(system.RUNTIME_VERSION) >= tasks.MODELS_SINCE:
+        return _allow_for_rise(compute_receipt_fees(client))
     record = offer.bundle.record
     program = check_bytes(record.train)
     if offer.guarantee.omits_frozen:

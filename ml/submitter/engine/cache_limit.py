@@ -10,16 +10,23 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.errors import ClientError
+from solvent.machine.atomic_files import write_atomically
 from solvent.machine.directories import data_path
 from solvent.machine.sizes import InvalidSize, parse_size
 from solvent.ml import training
 from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, describe_plan, locked
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, NoResult, RunBusy
 from solvent.ml.submitter.plan import Single
+from solvent.ml.submitter.tasks.results import kept_folder
 from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets.tasks.frozen import locate_frozen
+from solvent.runtime.pallets.tasks.programs import check_bytes
+
+if TYPE_CHECKING:
+    from solvent.ml.training.bundle import Bundle
 
 LIMIT_VARIABLE = "SOLVENT_CACHE_GIB"
 DEFAULT_GIB = 20
@@ -29,10 +36,12 @@ HOLD_PREFIX = "call-"
 """The name prefix of the folders that `holding_weights` makes among the runs."""
 TEMPORARY_PREFIX = "solvent-"
 """The name prefix of the temporary folder to which such a folder links."""
+FROZEN_FILE = "frozen-weights.txt"
+"""The file in a result's folder that lists the cached tensors without which its model is incomplete."""
 
 
 class CachedTensor(NamedTuple):
-    """A cached tensor's file, its size in bytes, and whether a run still has to read it."""
+    """A cached tensor's file, its size in bytes, and whether a run or a kept model needs it."""
 
     path: Path
     size: int
@@ -100,9 +109,27 @@ def holding_weights() -> Iterator[Path]:
         raise
 
 
+def keep_frozen_weights(bundle: Bundle, task_id: bytes) -> None:
+    """Keep a task's frozen weights in the cache until its result is deleted: the network keeps only the others."""
+    start_file = bundle.folder / training.bundle.START_FILE
+    if not start_file.exists():
+        return
+    program = check_bytes(bundle.record.train)
+    init = check_bytes(bundle.record.init) if bundle.record.init else None
+    frozen = set(locate_frozen(program, init))
+    changing = {name for index, (name, _, _) in enumerate((init or program).start_state) if index not in frozen}
+    shared = training.weights.weight_cache.list_shared(start_file)
+    roots = [tensor.root.hex() for tensor in shared if tensor.name not in changing]
+    if roots:
+        write_atomically(kept_folder() / task_id.hex() / FROZEN_FILE, "\n".join(roots).encode())
+
+
 def _find_needed_roots() -> set[str]:
-    """Return the roots, in hex, of the tensors that runs may still upload."""
+    """Return the roots, in hex, of the tensors that runs may still upload, and of the frozen weights of results."""
     roots: set[str] = set()
+    for name in glob.glob(f"*/{FROZEN_FILE}", root_dir=kept_folder()):  # noqa: PTH207
+        with suppress(OSError):
+            roots.update((kept_folder() / name).read_bytes().decode(errors="replace").split())
     runs = data_path("runs")
     # Unlike Path.glob in Python 3.11, this skips a run that is discarded meanwhile.
     for name in glob.glob(f"*/*/{training.bundle.START_FILE}", root_dir=runs):  # noqa: PTH207

@@ -35,6 +35,7 @@ from solvent.extrinsics.sending import send_all, send_and_wait
 from solvent.ml.submitter.accounting.journal import Entry, EntryState
 from solvent.ml.submitter.accounting.payment_record import TaskSender, clear_failed_payment, may_be_pruned
 from solvent.ml.submitter.accounting.task_names import Note, write_note
+from solvent.ml.submitter.engine.cache_limit import keep_frozen_weights
 from solvent.ml.submitter.engine.context import RunContext
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.engine.submission import (
@@ -225,6 +226,7 @@ def _journal_spec(context: RunContext, entry: Entry, task: _PreparedTask, spec: 
     context.save()
 
     keep_bundle(task.bundle, entry.task)
+    keep_frozen_weights(task.bundle, entry.task)
     # By these two, a repeated `solvent.train` finds the task and sends the same spec, even if the journal is deleted.
     training_digest = journal.training_digest
     spec_hex = entry.spec.hex() if training_digest else ""

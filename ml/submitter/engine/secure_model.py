@@ -1,4 +1,4 @@
-"""Downloading the model of a task that is followed without a `Run`, while its solver can still be made to deliver."""
+"""Downloading the model of a task that is followed without a `Run`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from solvent.runtime.pallets import tasks
 
 
 def secure_model(client: Client, task_id: bytes, secret_key: bytes = b"") -> Callable[[bytes], Iterable[Waiting]]:
-    """Return a ``secure`` for `follow` that downloads a model before settlement, or demands it with ``secret_key``.
+    """Return a ``secure`` for `follow` that downloads a model, and releases it with ``secret_key``.
 
     It does nothing for a task of another account and another machine, or without NumPy.
     """
@@ -25,5 +25,4 @@ def secure_model(client: Client, task_id: bytes, secret_key: bytes = b"") -> Cal
 
     from solvent.ml.submitter.outputs.delivery import Delivery  # it needs NumPy
 
-    demanding_key = secret_key if is_own_task else b""
-    return Delivery(client, demanding_key).secure
+    return Delivery(client, secret_key if is_own_task else b"").secure

@@ -1,9 +1,9 @@
-"""No model, no pay: download a task's final state while its proof is at stake, and demand it if it does not come.
+"""Getting a task's model onto this machine (`results.kept_folder`), and then releasing those who keep it.
 
-After settlement nobody has to serve the state, so it is kept on this machine (`results.kept_folder`). The demand, an
-appeal to the validators and the rejection of a wrong ciphertext are those of a worker
-(`solvent.ml.workers.audit.withheld_checkpoints`). Before training, a base model that a worker cannot get from its hub
-is uploaded.
+The chain itself makes the solver deliver the model. If holders sign for it and serve nothing, or a private task's
+ciphertext is wrong, the submitter objects as a worker does (`solvent.ml.workers.audit.withheld_checkpoints`). The model
+of a task from before `tasks.MODELS_SINCE` must first be demanded in that way. Before training, a base model that a
+worker cannot get from its hub is uploaded.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import math
 import time
 from collections import Counter
 from collections.abc import Callable, Generator, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import partial
@@ -28,15 +29,16 @@ from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.start_state import fetch_start
 from solvent.ml.submitter.retry import Waiting, is_transient
+from solvent.ml.submitter.tasks.placed_models import read_kept
 from solvent.ml.submitter.tasks.private_tasks import has_kept_keys, lacks_newest_key, restore_keys
-from solvent.ml.submitter.tasks.results import End, fetch_end, keep_end, kept_folder, read_layout
+from solvent.ml.submitter.tasks.results import PROVEN, End, fetch_end, has_copy, keep_end, kept_folder, read_layout
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import pack_listing
 from solvent.ml.training.hashing import get_root, tensor_content
 from solvent.ml.training.tensors import ArtifactError, Layout
 from solvent.ml.workers.audit import withheld_checkpoints
-from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
+from solvent.ml.workers.audit.withheld_checkpoints import NOT_THERE, StateForged, StateMissing
 from solvent.ml.workers.inputs.frozen_tensors import read_placed_layout
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.service.session import CallFailed, Session, read_options
@@ -106,16 +108,19 @@ class Delivery:
         """The task ids and attempts whose final state is on this machine."""
         self._missing: dict[bytes, Proof] = {}
         """Task id -> its proof whose final state could not be downloaded."""
+        self._released: set[bytes] = set()
+        """The placements of models that this process has released, or cannot."""
         self._tries = Counter[bytes]()
         self._notices: set[tuple[bytes, _Notice]] = set()
 
     def secure(self, task_id: bytes) -> Generator[Waiting, None, bool]:
-        """Take the next step for a task, and return whether the final state of its unsettled proof is downloaded."""
+        """Take the next step for a task, and return whether the final state of its proof is downloaded."""
         task = read_task(self._client, task_id)
         if task is None:
             return False
         proof: Proof | None = None
-        if task.status in proofs.LIVE_STATUSES:
+        kept = read_kept(self._client, task_id) if task.status in PROVEN else None
+        if task.status in proofs.LIVE_STATUSES or kept is not None:
             proof = self._client.read(proofs.PROOFS, task_id)
         if task_id in self._missing and self._missing[task_id] != proof:
             yield from self._report_undelivered(task_id, task)
@@ -124,6 +129,7 @@ class Delivery:
         if proof is None:
             return False
         if (task_id, proof.attempt) in self._downloaded:
+            self._release(task_id, task, proof, kept)
             return True
 
         board: Board = self._client.read(proofs.AUDITS, task_id)
@@ -136,9 +142,11 @@ class Delivery:
             self._missing[task_id] = proof
             text = f"The state of {_label(task_id)} cannot be fetched ({missing.reason})."
             yield from self._notify_once(task_id, _Notice.STATE_MISSING, text)
-            yield from self._demand(task_id, task, board, missing)
+            if task.status in proofs.LIVE_STATUSES:
+                yield from self._demand(task_id, task, board, missing)
             return False
         self._downloaded.add((task_id, proof.attempt))
+        self._release(task_id, task, proof, kept)
         if self._missing.pop(task_id, None):
             yield Waiting(f"The model of {_label(task_id)} has arrived.")
         return True
@@ -150,6 +158,20 @@ class Delivery:
     def is_missing(self, task_id: bytes) -> bool:
         """Return whether `secure` has failed to download a task's final state, and is yet to report how that ended."""
         return task_id in self._missing
+
+    def _release(self, task_id: bytes, task: Task, proof: Proof, kept: tasks.KeptModel | None) -> None:
+        """Release a downloaded model, if its copy is on disk. The call is free, and nothing waits for its block."""
+        secret_key = self._session.secret_key
+        is_needed_by_audits = task.spec.mode == tasks.TOLERANT and task.status in proofs.LIVE_STATUSES
+        if kept is None or kept.placement in self._released or is_needed_by_audits:
+            return
+        self._released.add(kept.placement)
+        if not secret_key or self._session.account != task.submitter:
+            return
+        end = End(proof.manifest, proof.checkpoints[-1], is_settled=False)
+        with suppress(SolventError, OSError):  # the placement then ends by itself
+            if has_copy(self._client, task_id, end):
+                self._client.submit(secret_key, "disputes", disputes.ReleaseModel(task_id, end.root))
 
     def _is_pausing(self, task_id: bytes, board: Board) -> bool:
         """Return whether the next download should wait, after several have failed."""
@@ -201,27 +223,39 @@ class Delivery:
             yield Waiting(f"The solver of {_label(task_id)} did not deliver the model, and is not paid.")
 
     def _download(self, task_id: bytes, task: Task, proof: Proof, board: Board) -> None:
-        """Fetch the final state: from its committee if it is placed, else from the solver. Raises `StateMissing`."""
+        """Fetch the final state. If that fails, find out whether its committee is at fault. Raises `StateMissing`."""
         segment = len(proof.checkpoints)  # the final state counts as the start of the segment after the last
         began = time.monotonic()
         end = End(proof.manifest, proof.checkpoints[-1], is_settled=False)
         layout = read_layout(self._client, task.spec)
         can_read = bool(self._session.secret_key) or self._client.read(groups.READERS, task_id) is None
+        timeout = self._choose_timeout(task, board)
+        is_placed_by_chain = self._client.read(tasks.MODELS, task_id) is not None
+        failure: SolventError | None = None
         try:
-            with limit_downloads(self._choose_timeout(task, board)):
+            if is_placed_by_chain:
+                try:
+                    with limit_downloads(timeout):
+                        return self._fetch_with_keys(task_id, end)
+                except NOT_THERE as error:
+                    failure = error
+            with limit_downloads(timeout):
+                state = None
                 if can_read:
                     # Frozen tensors that are not placed are only listed, as in a solver's file, and are found below.
                     session = self._session
                     state = withheld_checkpoints.fetch_placed(session, task_id, proof, segment, layout, pack_listing)
                     if state:
                         keep_end(task_id, end.root, state)
+                if failure is not None and not state:
+                    raise failure
                 self._fetch_with_keys(task_id, end)
         except StateMissing:
             raise
         except SolventError as error:
             if is_transient(error) and not isinstance(error, BlobFailed):  # others can keep a node too busy to fetch
                 raise
-            size = withheld_checkpoints.size_of(read_placed_layout(self._client, task_id, layout))
+            size = withheld_checkpoints.size_of(read_placed_layout(self._client, task_id, layout, is_final=True))
             missing = StateMissing(segment, str(error), size=size)
             missing.waited = time.monotonic() - began
             raise missing from None
@@ -256,8 +290,12 @@ class Delivery:
 
     def _demand(self, task_id: bytes, task: Task, board: Board, missing: StateMissing) -> Iterator[Waiting]:
         """Send the call that is due about a missing state, or report why that is impossible."""
-        obstacle = self._find_obstacle(task)
         deadline = _get_deadline(board)
+        can_object = bool(missing.placement) or isinstance(missing, StateForged)
+        if not can_object and self._client.read(tasks.MODELS, task_id) is not None:  # the chain has demanded it
+            self._demander.may_come(task_id, task.attempt, missing, deadline)
+            return
+        obstacle = self._find_obstacle(task)
         try:
             if obstacle or board.phase not in DEMAND_PHASES:
                 self._demander.may_come(task_id, task.attempt, missing, deadline)

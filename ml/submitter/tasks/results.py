@@ -20,6 +20,7 @@ from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.progress import transferring
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest, NoResult
+from solvent.ml.submitter.tasks.placed_models import fetch_placed_model, read_kept
 from solvent.ml.submitter.tasks.private_tasks import readable_blobs
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle, remember_delivered
@@ -435,7 +436,8 @@ def fetch_end(
 ) -> tuple[Tensors, dict[str, bytes]]:
     """Return a proof's final state and its tensors' roots, from this machine or else by downloading it.
 
-    An unsettled state is kept on this machine, since nobody has to serve it later.
+    It comes from the solver's file or, if that is gone, from the holders or validators that keep the model. An
+    unsettled state is kept on this machine, and so is one of theirs, since nobody has to serve it later.
 
     :param have: frozen tensors that need no download; by default those that the task uploaded.
     :param layout: what an unsettled state is checked against; by default the layout of the task's program.
@@ -443,7 +445,7 @@ def fetch_end(
     :raises SolventError: if the state cannot be fetched, or is not the one that the proof names.
     """
     from solvent.ml.privacy.packs import fetch_omitted
-    from solvent.ml.training.checkpoints.partial_checkpoints import read_hashed
+    from solvent.ml.training.checkpoints.partial_checkpoints import pack_listing, read_hashed
 
     def read_local_tensors() -> Tensors:
         return _read_uploaded(task_id) if have is None else have
@@ -460,7 +462,39 @@ def fetch_end(
         layout = read_layout(client, client.read(tasks.TASKS, task_id).spec)
     with transferring("downloading the trained state"):
         decrypted_blobs = readable_blobs(client, task_id, blobs)
-        return training.proof.fetch_hashed(decrypted_blobs, end.manifest, task_id, end.root, find_frozen, layout)
+        try:
+            return training.proof.fetch_hashed(decrypted_blobs, end.manifest, task_id, end.root, find_frozen, layout)
+        except (BlobFailed, BadAnswer, training.tensors.ArtifactError):
+            kept = read_kept(client, task_id)
+            if kept is None or kept.status != tasks.ModelStatus.KEPT:
+                raise
+        layout = layout or read_layout(client, client.read(tasks.TASKS, task_id).spec)
+        placed = fetch_placed_model(client, task_id, kept, end.root, layout)
+    with suppress(OSError):  # as in `_CachedBlobs.get_blob`
+        keep_end(task_id, end.root, placed.tensors | pack_listing(placed.frozen))
+    try:
+        frozen = find_frozen(placed.frozen) if placed.frozen else {}
+    except (BlobFailed, training.tensors.ArtifactError) as error:
+        raise training.tensors.ArtifactError(
+            f"the network keeps only the trained tensors of task {task_id.hex()}, and its frozen weights are "
+            f"unavailable ({error}): get the result on the machine that submitted it"
+        ) from None
+    return dict(sorted((placed.tensors | frozen).items())), placed.roots
+
+
+def has_copy(client: Client, task_id: bytes, end: End) -> bool:
+    """Return whether `fetch_end` has left a proof's final state on this machine's disk, which may have been full."""
+    folder = kept_folder() / task_id.hex()
+    if _state_file(task_id, end.root).exists():
+        return True
+    if not (folder / end.manifest.hex()).exists():
+        return False
+    blobs = readable_blobs(client, task_id, _CachedBlobs(client, task_id, stores_downloads=True))
+    manifest = training.proof.read_manifest(blobs, end.manifest)
+    manifests = [manifest]
+    with suppress(BlobFailed, training.tensors.ArtifactError):
+        manifests.append(training.proof.find_partial_manifest(blobs, manifest))
+    return any((folder / state.blob.hex()).exists() for one in manifests for state in one.states[-1:])
 
 
 def locate_end(client: Client, task_id: bytes) -> dict[str, Place]:
@@ -484,7 +518,7 @@ def locate_end(client: Client, task_id: bytes) -> dict[str, Place]:
 
 
 def read_layout(client: Client, spec: tasks.TaskSpec) -> Layout:
-    """Return the names, dtypes and shapes of the state of a task that is not over. Raises `BadAnswer`."""
+    """Return the names, dtypes and shapes of the state of a task that is not pruned. Raises `BadAnswer`."""
     program = check_bytes(client.read(tasks.PROGRAMS, spec.program))
     # With false shapes an honest private state would seem forged, and its rejection would publish plaintext.
     if program.root != spec.program:
@@ -493,7 +527,7 @@ def read_layout(client: Client, spec: tasks.TaskSpec) -> Layout:
 
 
 def kept_folder() -> Path:
-    """Return the directory of the final states that were downloaded before settlement, with one folder per task."""
+    """Return the directory of the final states that this machine keeps, with one folder per task."""
     return data_path("results")
 
 

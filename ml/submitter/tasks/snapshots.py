@@ -70,9 +70,9 @@ class Snapshot:
     rules: int = system.FIRST_RULES
     """The runtime version that its workers must support."""
     seconds_left: int | None = None
-    """Seconds left in the challenge window, or to answer a demand for the model, at the chain's nominal block time."""
+    """Seconds left in the challenge window, or to deliver the model, at the chain's nominal block time."""
     is_demanded: bool = False
-    """Whether the model has been demanded of the solver on chain, and that demand is still open."""
+    """Whether the chain waits for the solver to deliver the model."""
     update_ends: Sequence[int] = ()
     """With gradient accumulation, only some steps end in an optimizer update. This lists those steps, if known.
     They are counted from the start of the schedule, not of the task."""
@@ -138,7 +138,7 @@ class Snapshot:
     def _activity(self) -> str:
         status = self.task.status
         if self.is_demanded:
-            return "waiting for the demanded model"
+            return "waiting for the solver to deliver the model"
         if self.silences:
             return "; ".join(map(str, self.silences))
         if self.shortage:
@@ -238,7 +238,7 @@ def _read_finding(client: Client, task_id: bytes, task: Task, at: bytes | None) 
 
 def _read_open_demand(client: Client, task_id: bytes, task: Task, at: bytes | None) -> disputes.Demand | None:
     """Return the open demand for the final state of the task's current attempt, if there is one."""
-    if task.status != DISPUTED:
+    if task.status not in (PROVED, DISPUTED):
         return None
     last_checkpoint = disputes.DemandKey(task_id, tasks.segment_count(task.spec))
     demand: disputes.Demand | None = client.read(disputes.DEMANDS, last_checkpoint, at)
@@ -514,7 +514,7 @@ def follow(
     """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed.
 
     :param keys: rotates a private task's keys when a worker leaves its group.
-    :param secure: downloads or demands the task's model, as `Delivery.secure` does.
+    :param secure: downloads and releases the task's model, as `Delivery.secure` does.
     :param notify: gets its notices, and those on declines and silent workers.
     """
     watcher = Watcher(client)

@@ -33,7 +33,7 @@ from solvent.ml.training.hashing import hash_tensors, list_roots, tensor_content
 from solvent.ml.training.proof import Blobs, checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, layout_of
-from solvent.ml.workers.inputs.frozen_tensors import omit_tensors, read_frozen, read_placed_layout
+from solvent.ml.workers.inputs.frozen_tensors import number_placed, omit_tensors, read_frozen, read_placed_layout
 from solvent.ml.workers.inputs.hosted_data import is_private_file
 from solvent.ml.workers.inputs.private_tasks import blobs_of, find_keys
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
@@ -143,7 +143,7 @@ def fetch_placed(
     placed_layout = omit_tensors(layout, frozen)
     seconds = _allow_seconds(placed_layout) if _can_appeal(session, demand.placement) else math.inf
     with limit_downloads(seconds):
-        placed = _fetch_placed(session, demand, layout, placed_layout, key, sealed)
+        placed = _fetch_placed(session, demand, layout, frozen, key, sealed)
     _require_registered(placed, frozen, layout, proof, segment)
     if not frozen:
         return placed
@@ -151,6 +151,17 @@ def fetch_placed(
         return dict(sorted((placed | find(frozen)).items()))
     except NOT_THERE as error:  # it names no placement: the committee never had these, and must not be challenged
         raise StateMissing(segment, f"its frozen tensors are unavailable: {error}") from None
+
+
+def check_ciphertext(session: Session, task_id: bytes, proof: Proof, layout: Layout) -> None:
+    """Raise `StateForged` if the placed model of a private task is not the registered one, or `StateMissing`.
+
+    Its committee cannot tell, and its submitter may be away until the solver is paid.
+    """
+    segment = len(proof.checkpoints)
+    demand = _find_demand(session, task_id, proof.attempt, segment)
+    if demand is not None and session.chain.read(disputes.SEALED, demand.placement) is not None:
+        fetch_placed(session, task_id, proof, segment, layout, find=lambda _: {})
 
 
 def _require_registered(
@@ -224,15 +235,14 @@ def _fetch_placed(
     session: Session,
     demand: disputes.Demand,
     layout: Layout,
-    placed_layout: Layout,
+    frozen: Sequence[Elsewhere],
     key: disputes.DemandKey,
     sealed: disputes.Sealed | None,
 ) -> Tensors:
     items = session.chain.read(blobs.ITEMS, demand.placement) or ()
     secret_key = b"" if sealed is None else find_holders_secret(find_keys(session, key.task), sealed.public)
     state: Tensors = {}
-    # The keys of an encrypted tensor go by its number in the whole state, and challenges by its index in the placement.
-    numbered = [(number, name) for number, name in enumerate(sorted(layout)) if name in placed_layout]
+    numbered = number_placed(layout, frozen)
     if len(items) != len(numbered):
         raise StateMissing(key.segment, f"the node lists {len(items)} placed tensors, not {len(numbered)}")
     for index, (item, (number, name)) in enumerate(zip(items, numbered, strict=True)):
@@ -248,7 +258,7 @@ def _fetch_placed(
             except StateForged:  # its evidence publishes keystream, so an honest state must not get it
                 require_proven(session.chain, disputes.SEALED, demand.placement, lambda final: final == sealed)
                 require_proven(session.chain, blobs.ITEMS, demand.placement, lambda final: final == items)
-                if len(numbered) < len(layout):
+                if frozen:  # a node that lied about them could make the state seem forged
                     require_proven(session.chain, tasks.MODELS, key.task, partial(_places, [n for n, _ in numbered]))
                 _require_own_placement(key, demand)
                 raise

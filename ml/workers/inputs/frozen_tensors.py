@@ -32,6 +32,12 @@ def read_placed_layout(chain: Reader, task_id: bytes, layout: Layout, is_final: 
     return omit_tensors(layout, read_frozen(chain, task_id, layout, is_final))
 
 
+def number_placed(layout: Layout, frozen: Sequence[Elsewhere]) -> list[tuple[int, str]]:
+    """List the placed tensors by their number in the whole state, on which their encryption depends, and name."""
+    placed_layout = omit_tensors(layout, frozen)
+    return [(number, name) for number, name in enumerate(sorted(layout)) if name in placed_layout]
+
+
 def omit_tensors(layout: Layout, tensors: Sequence[Elsewhere]) -> Layout:
     """Return a layout without these tensors."""
     names = {tensor.name for tensor in tensors}
