@@ -15,7 +15,13 @@ from functools import partial
 from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.admission.demand_costs import are_demands_too_expensive
 from solvent.ml.workers.admission.resuming import reserve_disputes
-from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateMissing, ask_for_all
+from solvent.ml.workers.audit.withheld_checkpoints import (
+    Demander,
+    StateForged,
+    StateMissing,
+    ask_for_all,
+    check_ciphertext,
+)
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret, secret_of
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.duties import AUDIT_ACTIONS, Action, Duty, list_audit_duties, list_profile_duties
@@ -71,6 +77,8 @@ class Verifier(HasStrategy):
         self.offer = offer
         self.auditor = Auditor(session)
         self.demander = Demander(session)
+        self._checked_models: dict[bytes, int] = {}
+        """Task -> the attempt whose placed model this verifier has checked."""
         self._drawn: dict[bytes, int] = {}
         """Task -> the attempt whose drawn segments have been logged and given disk space."""
         self.profiling = Auditor(session)
@@ -163,6 +171,7 @@ class Verifier(HasStrategy):
         self._urgent &= current_ids
         for task_id in set(self._drawn) - current_ids:
             self._drawn.pop(task_id, None)
+            self._checked_models.pop(task_id, None)
 
     def _is_urgent(self, task_id: bytes, task: Task, audit: Audit) -> bool:
         """Return whether it is this worker's turn in a dispute, or the time to expose a witness that it has at hand."""
@@ -261,6 +270,8 @@ class Verifier(HasStrategy):
         exact_segments = [segment for segment in segments if segment == 0 or not is_tolerant]
         try:
             failed = self._find_failure(proved, exact_segments)
+            if not failed:
+                self._check_model(proved)
             if is_tolerant and not failed and self._report_next(proved, audit, secret, segments):
                 return True
         except StateMissing as missing:
@@ -272,6 +283,20 @@ class Verifier(HasStrategy):
         verdict = "fail" if failed else "pass"
         self.session.log.event("verdict", task=proved.id.hex(), verdict=verdict, failed=list(failed))
         return True
+
+    def _check_model(self, proved: ProvedTask) -> None:
+        """Raise `StateForged` if a private task's model was placed as a wrong ciphertext. It is downloaded once."""
+        if self._checked_models.get(proved.id) == proved.task.attempt:
+            return
+        try:
+            check_ciphertext(
+                self.session, proved.id, proved.proof, self.auditor.inputs_of(proved.id, proved.spec).layout
+            )
+        except StateForged:
+            raise
+        except StateMissing as missing:  # a verifier cannot demand it, and the submitter still can object
+            self.session.log.warn("model_unchecked", task=proved.id.hex(), reason=missing.reason)
+        self._checked_models[proved.id] = proved.task.attempt
 
     def _find_failure(self, proved: ProvedTask, segments: Sequence[int]) -> tuple[int, ...]:
         """Return the first segment whose exact replay differs, if any: one decides. The initialisation comes first,

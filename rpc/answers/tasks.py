@@ -326,6 +326,21 @@ class ReadersJson(TypedDict):
     accounts: list[AccountJson]
 
 
+class ModelJson(TypedDict):
+    """What the network keeps of a task's final state: at most ``size`` bytes, for at most ``fee`` from the escrow.
+
+    ``status`` is ``awaited`` from the proof until others have signed for the model, and then ``kept``. It is ``none``
+    before the proof, and once the model is released. ``until`` is the clock height by which an awaited model is due, or
+    until which a kept one is kept. Settlement sets it to a week later.
+    """
+
+    size: AmountJson
+    fee: AmountJson
+    status: Literal["none", "awaited", "kept"]
+    placement: HashJson | None
+    until: AmountJson | None
+
+
 class StoredTaskJson(TaskSummaryJson):
     """A task's on-chain record, without its history. `TaskDetailJson` explains the fields, for the RPC reference."""
 
@@ -337,6 +352,7 @@ class StoredTaskJson(TaskSummaryJson):
     requirements: RequirementsJson | None
     pool: DrawnPoolJson | None
     shortage: ShortageJson | None
+    model: ModelJson | None
     price: AmountJson
     excluded: list[AccountJson]
     reviewers: list[AccountJson]
@@ -391,6 +407,7 @@ class TaskDetailJson(StoredTaskJson):
     - ``pool`` is who could have been drawn to audit the latest proof. It is null before a draw, or if the runtime did
       not record it.
     - ``shortage`` is set while the proof waits for a pool that meets the ``requirements``.
+    - ``model`` is null if the task was submitted before runtime version 8, or is pruned.
     - ``reviewers`` are accounts that may not become the task's solver, because they were drawn to check the task, or
       won a dispute about it. An example is the verifier of an earlier solver's proof.
     - ``rules`` is the runtime version that the task's workers must support.

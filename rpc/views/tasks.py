@@ -13,6 +13,7 @@ from solvent.rpc.answers.tasks import (
     AuditJson,
     BroughtJson,
     DrawnPoolJson,
+    ModelJson,
     ProfileJson,
     ProofJson,
     ReadersJson,
@@ -85,6 +86,23 @@ def _render_submission(row: TaskRow | None) -> MomentJson | None:
     return {"block": hex(row.height), "time": row.time or None}
 
 
+def _render_model(state: State, task_id: bytes) -> ModelJson | None:
+    model, kept = tasks.MODELS.get(state, task_id), tasks.KEPT_MODELS.get(state, task_id)
+    if model is None:
+        return None
+    shown: ModelJson = {
+        "size": str(model.size),
+        "fee": str(model.fee),
+        "status": "none",
+        "placement": None,
+        "until": None,
+    }
+    if kept is not None and kept.status in (tasks.ModelStatus.AWAITED, tasks.ModelStatus.KEPT):
+        shown["status"] = "kept" if kept.status == tasks.ModelStatus.KEPT else "awaited"
+        shown["placement"], shown["until"] = hex_of(kept.placement), str(kept.until)
+    return shown
+
+
 def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTaskJson:
     """Render everything that the chain keeps about a task, without its history."""
     lineage = lineage_of(state, task)
@@ -105,6 +123,7 @@ def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTa
         "requirements": None if pruned_tasks.is_pruned(state, task_id) else _requirements(state, task_id),
         "pool": cast(DrawnPoolJson, render_record(drawn)) if drawn else None,
         "shortage": _shortage(state, task_id, task),
+        "model": _render_model(state, task_id),
         "price": str(task.price),
         "excluded": [to_ss58(account) for account in task.excluded],
         "reviewers": [to_ss58(account) for account in task.reviewers],

@@ -80,6 +80,7 @@ SENTENCES: dict[str, str | tuple[str, ...]] = {
     "state_placed": "Answered the demand for the checkpoint of segment {segment} of task {task}.",
     "state_recomputed": "Recomputed the checkpoint of segment {segment} of task {task}.",
     "state_restored": "Restored the checkpoint of segment {segment} of task {task}; {left} still missing.",
+    "model_unchecked": "Cannot check the encrypted model of {task}: {reason}.",
     "holder_challenged": "Challenged holder {holder} to post chunk {chunk} of tensor {item}.",
     "node_away": "Cannot reach the node; retrying: {error}",
     "node_changed": "Failed over: {detail}",

@@ -147,6 +147,14 @@ def open_state(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...],
         _ask_validators(ctx, name, placement)
 
 
+def ask_again(ctx: Context, name: bytes) -> None:
+    """Ask the validators once more for the blobs of a failed placement, which has no pot left."""
+    placement = PLACEMENTS.get(ctx.state, name)
+    if placement is not None and placement.status == FAILED:
+        ctx.consume(weigh_validators(ctx.state))
+        _ask_validators(ctx, name, placement)
+
+
 def _open(ctx: Context, placement_id: bytes, payer: bytes, items: tuple[Item, ...]) -> Placement:
     """Store a new placement's blobs, and return its record, which the caller stores."""
     config = parameters(ctx.state)

@@ -21,6 +21,7 @@ from solvent.runtime.codec import AccountId, Hash, Record, replace
 from solvent.runtime.deadlines import Cursor, DeadlineQueue
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import blobs, proofs, system, tasks, workers
+from solvent.runtime.pallets.blobs.placements import ask_again
 from solvent.runtime.pallets.disputes.storage import (
     DEMANDS,
     PALLET,
@@ -179,8 +180,7 @@ def _on_decided(ctx: Context, placement: bytes) -> None:
         _stop_waiting(ctx, task_id, placement)
         _resume(ctx, task_id)
     elif demand is not None and ctx.clock < demand.deadline:
-        ctx.consume(blobs.weigh_validators(ctx.state))
-        blobs.open_state(ctx, placement, task.solver, blobs.ITEMS.get(ctx.state, placement) or (), to_holders=False)
+        ask_again(ctx, placement)
     else:
         _give_up(ctx, task_id, kept, WITHHELD)
 

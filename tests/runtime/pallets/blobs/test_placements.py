@@ -110,14 +110,13 @@ def test_only_the_submitter_places_and_only_once(market: HolderMarket) -> None:
 @pytest.mark.parametrize(
     ("figures", "reason"),
     [
-        ({"maximum_items": 0}, "a state of the training, optimizer included, takes 16 bytes in 1 tensors"),
         (
             {"maximum_bytes": 1000},
             "the samples take 1,600 bytes in 1 tensors; holders on this network keep at most 1,000",
         ),
     ],
 )
-def test_no_task_is_accepted_whose_states_or_samples_nobody_could_place(figures: dict[str, int], reason: str) -> None:
+def test_no_task_is_accepted_whose_samples_nobody_could_place(figures: dict[str, int], reason: str) -> None:
     market = HolderMarket(solvers=0, **figures)
     refused = market.reject(SUBMITTER, market.submission(), "InvalidSpec")
     assert refused.error is not None

@@ -10,7 +10,7 @@ from solvent.runtime.pallets.blobs.storage import POOL, CommitteeDrawn, Placemen
 from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
 from solvent.runtime.pallets.workers.consent import has_declared
-from tests.runtime.market.market import NAMES
+from tests.runtime.market.market import NAMES, SUBMITTER
 from tests.runtime.pallets.blobs.holder_market import BOND, HolderMarket
 from tests.runtime.pallets.blobs.withholding_markets import (
     ALICE,
@@ -228,8 +228,9 @@ def test_the_slashed_seat_pays_for_placing_a_lost_state_again() -> None:
         market.skip(6)
 
 
-def test_a_state_that_is_too_large_to_place_cannot_be_demanded() -> None:
-    market = WithholdingMarket(receipts=0, maximum_bytes=15)
-    market.to_opened()
-    verifier = market.auditors("opened")[0]
-    market.reject(verifier, market.demand(verifier), "PlacementTooLarge")
+@pytest.mark.parametrize("receipts", [0, 3])
+def test_a_task_whose_model_is_too_large_to_place_is_refused_with_the_size_that_fits(receipts: int) -> None:
+    market = WithholdingMarket(receipts=receipts, maximum_bytes=15)
+    message = market.reject(SUBMITTER, market.submission(), "InvalidSpec").error.message
+    assert "training changes 16 bytes" in message
+    assert "at most 15 bytes" in message
