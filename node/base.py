@@ -102,7 +102,7 @@ class BaseNode:
             config.blob_path,
             config.blob_capacity,
             config.blob_account_capacity,
-            lambda owners: find_pinned(self.ledger.state(), owners, holder),
+            lambda owners: find_pinned(self.ledger.state(), owners, holder, self.session_keys()),
             lambda owner: owes_states(self.ledger.state(), owner),
             config.blobs_follow_disk and self.is_development,
         )

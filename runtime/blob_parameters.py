@@ -14,8 +14,7 @@ class BlobParameters(Record):
     """Parameters of blob placements and their holders."""
 
     receipts: U32
-    """Holders' receipts that make a placement available. If 0, no data is placed, and validators hold demanded
-    states."""
+    """Holders' receipts that make a placement available. If 0, validators hold everything that is placed."""
     committee: U32
     """Most holders drawn for a placement. A second committee is drawn if too few of them sign."""
     maximum_holders: U32

@@ -176,6 +176,7 @@ CALLS = {
     "tasks.locate": 1_600_000,
     "tasks.name": 400_000,
     "tasks.place_data": 1_200_000,
+    "tasks.place_unhosted": 1_200_000,
     "tasks.program.byte": 2,
     "tasks.program.tensor": 15_000,
     "tasks.schedule.node": 17_000,

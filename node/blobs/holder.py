@@ -2,14 +2,15 @@
 
 It reads the chain after every block and performs its account's duties. It keeps no state of its own, so a restart costs
 nothing. It signs only for blobs on its disk that have the size in the placement and, for a task's data, contain the
-task's samples (`solvent.node.blobs.samples`). A blob that it signed for is never evicted until the placement is
-released (`solvent.node.blobs.pins`).
+task's samples (`solvent.node.blobs.samples`), and only if it has room for the task's model too
+(`solvent.node.blobs.promises`). A blob that it signed for is never evicted until the placement is released
+(`solvent.node.blobs.pins`).
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Protocol
 
 import trio
@@ -18,6 +19,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.chain.author import Signer
 from solvent.node.blobs.base_models import BaseModels
 from solvent.node.blobs.errors import BlobError, BlobMissing, BlobTooLarge, BlobUnavailable
+from solvent.node.blobs.promises import Promises
 from solvent.node.blobs.samples import WrongSamples, check_samples
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES, UNIT_CHUNKS, unit_length, unit_tree
@@ -71,6 +73,11 @@ class BlobHolder:
         """Create a holder. ``base_command`` downloads base models; without it, they come from peers."""
         self._node, self._signer, self._bond = node, signer, bond
         self._base_models = BaseModels(node.blobs, base_command)
+        self._promises = Promises(node.blobs, signer.public)
+        self._reserved: set[tuple[bytes, int]] = set()
+        """(root, size) of the blobs of the placements that have space."""
+        self._whole: set[bytes] = set()
+        """The signed placements whose blobs were all found in the store."""
         self._sent: dict[Record, int] = {}
         self._fetches = trio.CapacityLimiter(MAX_FETCHES)
         self._running_lanes: set[tuple[bytes, int]] = set()
@@ -103,16 +110,53 @@ class BlobHolder:
             return
         self._was_registered = True
         self._unstored.clear()
-        self._judged = {key: verdict for key, verdict in self._judged.items() if blobs.status(state, key)}
-        due = {key: placed for key, placed in blobs.PLACEMENTS.items(state) if Seat(account, False) in placed.seats}
+        signed, due = list[bytes](), dict[bytes, blobs.Placement]()
+        for placement_id, placement in blobs.PLACEMENTS.items(state):
+            if blobs.asked_validators(state, placement_id):
+                continue  # if this account is a validator too, its session key answers
+            if Seat(account, True) in placement.seats:
+                signed.append(placement_id)
+            elif Seat(account, False) in placement.seats:
+                due[placement_id] = placement
         self._base_models.prune(set(due))
-        for placement_id, placement in due.items():
-            missing = [item for item in blobs.ITEMS.get(state, placement_id) or () if not self._has(item)]
-            if not self._base_models.ensure_download(nursery, state, placement_id, placement):
+        self._judged = {key: verdict for key, verdict in self._judged.items() if key in due}
+        self._promises.update(state, signed, due)
+        admitted = self._promises.admit(state)
+        self._reserve(state, admitted)
+        for placement_id in admitted:
+            missing = self._list_missing(state, placement_id)
+            if not missing:
+                self._sign(nursery, state, placement_id)
+            elif not self._base_models.ensure_download(nursery, state, placement_id, due[placement_id]):
                 self._fetch_all(nursery, placement_id, missing)
-            if not missing and self._is_valid(nursery, placement_id, tasks.TASKS.get(state, placement_id)):
-                self._send("sign_receipt", blobs.SignReceipt(placement_id))
+        self._restore(nursery, state, signed)
         self._answer_all(nursery, state, account)
+
+    def _reserve(self, state: State, admitted: Collection[bytes]) -> None:
+        """Give the store's space to these placements, and to the models for which room is promised."""
+        self._reserved = {(blob.root, blob.size) for key in admitted for blob in blobs.ITEMS.get(state, key) or ()}
+        self._node.blobs.reserve(self._signer.public, self._reserved, sum(self._promises.rooms.values()))
+
+    def _list_missing(self, state: State, placement_id: bytes) -> list[Item]:
+        return [item for item in blobs.ITEMS.get(state, placement_id) or () if not self._has(item)]
+
+    def _sign(self, nursery: trio.Nursery, state: State, placement_id: bytes) -> None:
+        """Sign for a placement whose blobs are all stored, once their content is known to be valid."""
+        if self._is_valid(nursery, placement_id, tasks.TASKS.get(state, placement_id)):
+            self._promises.note_signing(state, placement_id)
+            self._send("sign_receipt", blobs.SignReceipt(placement_id))
+
+    def _restore(self, nursery: trio.Nursery, state: State, signed: Collection[bytes]) -> None:
+        """Fetch again what this node has signed for and lost, as with a new disk. It checks each placement once."""
+        self._whole.intersection_update(signed)
+        for placement_id in signed:
+            if placement_id in self._whole:
+                continue
+            if missing := self._list_missing(state, placement_id):
+                self._reserved.update((item.root, item.size) for item in missing)
+                self._fetch_all(nursery, placement_id, missing)
+            else:
+                self._whole.add(placement_id)
 
     def _answer_all(self, nursery: trio.Nursery, state: State, account: bytes, placement_id: bytes = b"") -> None:
         """Answer the challenges to an account: all, or those in one placement."""
@@ -153,6 +197,12 @@ class BlobHolder:
         """Return whether a placement's content is valid. The chain ensures that for everything but a task's data."""
         if task is None:
             return True
+        state = self._node.ledger.state()
+        is_placed = any(item.root == task.spec.data_blob for item in blobs.ITEMS.get(state, placement_id) or ())
+        if not is_placed and not blobs.is_on(state):  # validators are spared what a URL serves
+            return any(
+                location.root == task.spec.data_blob for location in tasks.LOCATIONS.get(state, placement_id) or ()
+            )
         if placement_id not in self._judged:
             self._judged[placement_id] = None
             nursery.start_soon(self._judge, placement_id, task.spec)
@@ -189,6 +239,7 @@ class BlobHolder:
             for item in items:
                 if not await self._fetch(item):
                     self._base_models.note_refusal(placement_id)
+                    self._promises.note_refusal(self._node.ledger.state(), placement_id)
                     return
         finally:
             self._running_lanes.discard((placement_id, lane))

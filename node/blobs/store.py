@@ -5,8 +5,8 @@ A blob's *identity* is the root of the hash tree over its 4 KiB chunks (`solvent
 ``fetching/``. Only when all bytes are there and hash to the name does the file get its final path, so a file under its
 root is always complete and correct. The *owner* of a blob is the account that uploaded it first; a *cached* one was
 fetched and has none. Whoever uploads it again only *offers* it. A *pinned* blob is named by the chain, and a *reserved*
-one is owed to it by a validator. Both stay. The store's `EvictionPolicy` says which others go when space is needed, and
-whose quota each counts against.
+one is owed to it by a holder or validator. Both stay. The store's `EvictionPolicy` says which others go when space is
+needed, and whose quota each counts against. Uploads leave alone the space that is *promised* for models to come.
 """
 
 from __future__ import annotations
@@ -65,6 +65,7 @@ class BlobStore:
         self._partial_blobs: dict[bytes, PartialBlob] = {}
         self._entries: dict[bytes, Entry] = {}
         self._reserved: dict[bytes, Collection[tuple[bytes, int]]] = {}
+        self._promised: dict[bytes, int] = {}
         self.wanted = RequestedBlobs()
         self.follows_disk = follows_disk
         self.policy = EvictionPolicy(self._entries)
@@ -157,20 +158,29 @@ class BlobStore:
 
     def room(self) -> int:
         """Return the bytes that paid work can have, if all finished work is evicted."""
-        return max(self._measure_space(Purpose.PAID, self._held()), 0)
+        return max(self._measure_space(Purpose.PAID, self._held()) - self.count_promised(), 0)
 
     def reservable(self) -> int:
         """Return the bytes that reserved blobs can have, including those that they have already."""
         return self._measure_space(Purpose.OWED, self._pinned())
+
+    def list_staying(self) -> set[bytes]:
+        """Return the blobs that `reservable` counts as taking space already."""
+        return self._entries.keys() - self._list_evictable(Purpose.OWED, CACHED, self._pinned())
+
+    def count_promised(self, but: bytes = b"") -> int:
+        """Return the bytes that are promised for models to come, by all keys ``but`` one."""
+        return sum(size for key, size in self._promised.items() if key != but)
 
     def _measure_space(self, purpose: Purpose, held: set[bytes]) -> int:
         staying = self._entries.keys() - self._list_evictable(purpose, CACHED, held)
         arriving = sum(upload.size for upload in self._uploads.values())
         return self.limit(purpose) - arriving - sum(self._entries[root].size for root in staying)
 
-    def reserve(self, key: bytes, blobs: Collection[tuple[bytes, int]]) -> None:
-        """Reserve space for these (root, size), instead of what was reserved for the session ``key`` before."""
+    def reserve(self, key: bytes, blobs: Collection[tuple[bytes, int]], promised: int = 0) -> None:
+        """Reserve space for these (root, size) and ``promised`` more bytes, instead of what ``key`` reserved before."""
         self._reserved[key] = blobs
+        self._promised[key] = promised
 
     def _is_reserved(self, root: bytes, size: int) -> bool:
         return any((root, size) in blobs for blobs in self._reserved.values())
@@ -201,11 +211,16 @@ class BlobStore:
         kept = self.partial_size(root)
         if offset not in (0, kept) or offset > size:
             raise BlobOffsetMismatch(kept, f"the upload is at byte {kept}, not at {offset}")
-        purpose = self._find_purpose(root, owner)
+        purpose = Purpose.OWED if self._is_reserved(root, size) else self._find_purpose(root, owner)
         if purpose is Purpose.OWED:
             self._evict_requested(owner, size)
         if owner != CACHED:
             self._check_account(owner, size)
+        if purpose in (Purpose.UNPAID, Purpose.PAID) and self.count_promised() and size > self.room():
+            raise BlobQuotaExceeded(
+                f"no room for {size} bytes beside the {self.count_promised()} that this node has reserved for models; "
+                "wait for open tasks to end, or raise the node's --blob-capacity"
+            )
         if offset == 0:
             self.incoming_path(root).unlink(missing_ok=True)
         self._free_space(size - offset, self.incoming_path(root), purpose, owner)

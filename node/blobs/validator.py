@@ -1,15 +1,14 @@
-"""A validator's part in data availability: it stores the demanded states that holders do not.
+"""A validator's part in data availability: it stores the data, models and demanded states that holders do not.
 
 It needs no flag, bond or account key: the session key signs, without a fee. If a state does not arrive, the node
 reports that, and enough such reports slash the solver. So it reports only after it has tried for the whole period.
 
-If the states do not all fit into the blob store, some wait for a later round (`admit`). The node neither signs for nor
-reports a state that waits, and the chain asks again.
+If not everything fits into the blob store, what is promised comes first, then demanded states (`admit`), and then new
+data (`solvent.node.blobs.promises`). The node neither signs for nor reports what waits, and the chain asks again.
 """
 
 from __future__ import annotations
 
-import logging
 import math
 from collections import Counter
 from collections.abc import Sequence
@@ -18,16 +17,14 @@ from typing import NamedTuple
 import trio
 
 from solvent.chain.author import Signer
-from solvent.node.blobs.eviction import Purpose
 from solvent.node.blobs.holder import BlobHolder, HoldingNode
+from solvent.node.blobs.promises import warn_of_space
 from solvent.runtime.pallets import blobs, disputes, system, tasks
 from solvent.runtime.pallets.blobs import Item, Seat
 from solvent.runtime.state import State
 
 STATES = 16
 """States of one solver that a validator fetches at once. A solver that stalls them delays only its own others."""
-
-logger = logging.getLogger("solvent.holder")
 
 
 class DemandedState(NamedTuple):
@@ -63,54 +60,61 @@ class ValidatorHolder(BlobHolder):
         self._fetches = trio.CapacityLimiter(math.inf)
         self._fetching_since: dict[bytes, int] = {}
         """Placement -> the clock height since which nothing on this node has hindered its fetch."""
-        self._reserved: set[tuple[bytes, int]] = set()
-        """(root, size) of the tensors of the admitted states."""
         self._running: dict[trio.CancelScope, Item] = {}
         self._waiting: set[bytes] = set()
-        """Placements that were not admitted after the last block."""
+        """Demanded states that were not admitted after the last block."""
 
     def _look(self, nursery: trio.Nursery) -> None:
         state, key = self._node.ledger.state(), self._signer.public
         since, self._fetching_since = self._fetching_since, {}
         unstored, self._unstored = self._unstored, set()
-        placement_ids = blobs.list_validator_seats(state, [key])
-        admitted = self._reserve(state, placement_ids)
-        for placement_id in placement_ids:
+        signed, due = list[bytes](), dict[bytes, blobs.Placement]()
+        for placement_id in blobs.list_validator_seats(state, [key]):
             account, placement = blobs.seat_owner(state, placement_id, key), blobs.PLACEMENTS.get(state, placement_id)
-            items = blobs.ITEMS.get(state, placement_id) or ()
             self._answer_all(nursery, state, account, placement_id)
-            if placement is None or Seat(account, False) not in placement.seats:
+            if placement is not None and Seat(account, False) in placement.seats:
+                due[placement_id] = placement
+            elif placement is not None and Seat(account, True) in placement.seats:
+                signed.append(placement_id)
+        self._judged = {task_id: verdict for task_id, verdict in self._judged.items() if task_id in due}
+
+        lasting = {placement_id for placement_id in (*signed, *due) if blobs.KEEPING.contains(state, placement_id)}
+        kept = [placement_id for placement_id in signed if placement_id in lasting]
+        self._promises.update(state, kept, {name: placement for name, placement in due.items() if name in lasting})
+        states = self._admit_states(state, {*signed, *due} - lasting)
+        admitted = {*states, *self._promises.admit(state, sum(states.values()))}
+        self._reserve(state, admitted)
+        self._restore(nursery, state, kept)
+        for scope, item in self._running.items():
+            if (item.root, item.size) not in self._reserved:
+                scope.cancel()
+
+        for placement_id in due:
+            if placement_id in lasting and placement_id not in admitted:
                 continue
-            missing = [item for item in items if not self._has(item)]
+            missing = self._list_missing(state, placement_id)
             if not missing:
-                self._send("sign_receipt", blobs.SignReceipt(placement_id))
-            elif placement_id in admitted:
+                self._sign(nursery, state, placement_id)
+            elif placement_id in admitted and not self._promises.is_paused(state, placement_id):
                 self._fetch_all(nursery, placement_id, missing)
+                items = blobs.ITEMS.get(state, placement_id) or ()
                 if self._is_connected() and unstored.isdisjoint(item.root for item in items):
                     self._fetching_since[placement_id] = since.get(placement_id, system.CLOCK.get(state))
                     self._report(state, placement_id, items)
 
-    def _reserve(self, state: State, placement_ids: Sequence[bytes]) -> list[bytes]:
-        """Give the store's space to the states that are admitted, stop fetching the others, and return the former."""
-        demands = _list_demanded(state, set(placement_ids)) if placement_ids else []
-        capacity = self._node.blobs.reservable() if demands else 0
+    def _admit_states(self, state: State, placement_ids: set[bytes]) -> dict[bytes, int]:
+        """Return those of these placements that a demand waits for and the store has room for, with their bytes."""
+        demands = _list_demanded(state, placement_ids) if placement_ids else []
+        capacity = self._promises.measure_space() if demands else 0
         admitted = admit(demands, capacity)
-        self._reserved = {(blob.root, blob.size) for key in admitted for blob in blobs.ITEMS.get(state, key) or ()}
-        self._node.blobs.reserve(self._signer.public, self._reserved)
-        for scope, item in self._running.items():
-            if (item.root, item.size) not in self._reserved:
-                scope.cancel()
         for demand in demands:
             if demand.size > capacity and demand.placement not in self._waiting:
-                text = "Demanded state %s needs %d bytes, and the blob store has room for %d; %s."
-                is_disk_full = self._node.blobs.is_limited_by_disk(Purpose.OWED)
-                remedy = "free space on its disk" if is_disk_full else "raise --blob-capacity"
-                logger.warning(text, demand.placement.hex(), demand.size, max(capacity, 0), remedy)
+                warn_of_space(self._node.blobs, f"Demanded state {demand.placement.hex()}", demand.size, capacity)
         self._waiting = {demand.placement for demand in demands}.difference(admitted)
-        return admitted
+        return {demand.placement: demand.size for demand in demands if demand.placement in admitted}
 
     async def _fetch(self, item: Item) -> bool:
-        """Fetch a tensor for as long as its state is admitted."""
+        """Fetch a blob for as long as its placement is admitted."""
         with trio.CancelScope() as scope:
             self._running[scope] = item
             try:

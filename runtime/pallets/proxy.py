@@ -74,6 +74,7 @@ PERMITTED = {
             "submit_with_requirements",
             "submit_with_frozen",
             "place_data",
+            "place_unhosted",
             "locate",
             "name",
             "cancel",

@@ -35,7 +35,7 @@ class _Store:
     def __init__(self, folder: Path) -> None:
         self.folder, self.kept = folder, dict[bytes, bytes]()
         self.capacity = 2**63
-        """Bytes of the demanded states that a validator admits at once."""
+        """The bytes that it has for placements that are not yet signed, and for the room that it has promised."""
 
     def size(self, root: bytes) -> int | None:
         return len(self.kept[root]) if root in self.kept else None
@@ -46,7 +46,13 @@ class _Store:
     def is_limited_by_disk(self, purpose: object) -> bool:
         return False
 
-    def reserve(self, key: bytes, blobs: object) -> None:
+    def list_staying(self) -> set[bytes]:
+        return set()
+
+    def count_promised(self, but: bytes) -> int:
+        return 0
+
+    def reserve(self, key: bytes, blobs: object, promised: int) -> None:
         """Reserve nothing, since this store evicts nothing."""
 
     @asynccontextmanager
@@ -126,7 +132,7 @@ class Holder(BlobHolder):
 
 
 class Validator(Holder, ValidatorHolder):
-    """A validator's node, as far as it holds demanded states. It signs with the validator's account."""
+    """A validator's node, as far as it holds data, models and demanded states. It signs with the validator's account."""
 
     def _is_connected(self) -> bool:
         return True

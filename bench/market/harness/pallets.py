@@ -69,7 +69,7 @@ class PalletMarket(Market):
         """Whether blocks have room only for the ``first`` calls of `step`, submitted tasks, and operational calls."""
         self.names = {account(name): name for name in (*VALIDATORS, *balances)}
         self._open(MemoryChain(rules, rules.genesis(preset, balances, faster, parameters), seed))
-        for name in VALIDATORS[: 1 if system.has_one_author(self.state) else None]:  # they hold demanded states
+        for name in VALIDATORS[: 1 if system.has_one_author(self.state) else None]:  # they hold what is placed
             self.validator(name)
 
     def _open(self, chain: MemoryChain) -> None:

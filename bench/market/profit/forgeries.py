@@ -13,7 +13,7 @@ from typing import Any
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Act, Sent
-from solvent.bench.market.harness.tasks import RESUME, START, TRAINING, WIDTH, build_task, key_of
+from solvent.bench.market.harness.tasks import RESUME, START, TRAINING, WIDTH, build_task, key_of, places_data
 from solvent.bench.market.profit.strategies import COPIES, Copy, Strategy, Tactic
 from solvent.bench.market.profit.world import LEADER, SUBMITTER, World
 from solvent.errors import BlobFailed
@@ -96,7 +96,7 @@ class Forger:
         task_id = tasks.compute_task_id(spec)
         self.tasks.append(task_id)
         calls = [submissions[copy.boxes]]
-        if blobs.is_on(self.market.state):
+        if places_data(self.market.rules, self.market.state):
             calls.append(tasks.PlaceData(task_id, len(self.market.hosts.blobs[spec.data_blob])))
         return calls
 

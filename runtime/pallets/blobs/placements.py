@@ -21,6 +21,7 @@ from solvent.runtime.pallets.blobs.storage import (
     FAILED,
     FALLBACKS,
     ITEMS,
+    KEEPING,
     LOST,
     OPEN,
     PALLET,
@@ -36,6 +37,7 @@ from solvent.runtime.pallets.blobs.storage import (
     Due,
     Fallback,
     Item,
+    Keeping,
     NotAsked,
     NotEnoughHolders,
     Placed,
@@ -56,12 +58,15 @@ from solvent.runtime.pallets.blobs.validators import (
     REPORT_BLOCKS,
     asked_validators,
     has_quorum,
+    is_data,
     is_inconclusive,
     is_session_key,
     list_validators,
+    renew_seats,
     seat_owner,
     weigh_validators,
 )
+from solvent.runtime.parameters import day_blocks
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -71,7 +76,7 @@ RELEASED_AT_ONCE = 4
 ITEMS_PER_BLOCK = 4
 """Blobs that a committee fetches in a block however small they are: each takes some round trips."""
 ON_DECIDED: list[Callable[[Context, bytes], None]] = []
-"""Callbacks that get the id of a placement that has just become placed or failed."""
+"""Callbacks for a placement that has just been stored as placed or failed."""
 
 
 class SignReceipt(Record):
@@ -85,8 +90,13 @@ class SignReceipt(Record):
 
 
 def is_on(state: State) -> bool:
-    """Return whether this network uses holders. Without them no data is placed, and validators hold demanded states."""
+    """Return whether this network uses holders. Without them, validators hold everything that is placed."""
     return parameters(state).receipts > 0
+
+
+def places_data(state: State) -> bool:
+    """Return whether this network places tasks' data. A single author's node has them already, from the upload."""
+    return is_on(state) or not system.has_one_author(state)
 
 
 def status(state: State, name: bytes) -> str:
@@ -115,25 +125,30 @@ def transfer_time(state: State, items: Sequence[Item]) -> int:
     return sum(item.size for item in items) // parameters(state).bytes_per_block
 
 
-def open_placement(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...], pot_is_held: bool = False) -> None:
-    """Request a committee for a task's data, and hold its pay, unless a pot is already held.
+def open_placement(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...], room: int = 0) -> None:
+    """Place a task's data with holders or else validators, who also reserve ``room`` bytes, and hold their pay.
 
     Raises `AvailabilityOff`, `AlreadyPlaced`, `PlacementTooLarge`, `NotEnoughHolders`, or what `balances.hold` raises.
     """
-    if not is_on(ctx.state):
+    if not places_data(ctx.state):
         raise AvailabilityOff("nothing has to be placed on this network")
     if CHALLENGED.contains(ctx.state, name):
         raise AlreadyPlaced("chunks of an earlier committee are still challenged")
     if status(ctx.state, name) in (DRAWING, PLACING, PLACED):
         raise AlreadyPlaced(f"placement {name.hex()} is {status(ctx.state, name)}")
-    require_size(ctx.state, items)
+    if items or is_on(ctx.state):  # if URLs serve everything, validators only reserve the room
+        require_size(ctx.state, items)
     require_holders(ctx.state)
     defaulter = charge_defaulter(ctx, name, name)
     release(ctx, name)
-    if not pot_is_held and not defaulter:
+    if items and not defaulter:
         balances.hold(ctx, payer, pot_reason(name), compute_pot(ctx.state, items))
+    KEEPING.put(ctx.state, name, Keeping(room=room, within=b""))
     placement = _open(ctx, name, defaulter or payer, items)
-    _await_draw(ctx, name, placement, ctx.number)
+    if is_on(ctx.state):
+        _await_draw(ctx, name, placement, ctx.number)
+    else:
+        _ask_validators(ctx, name, placement)
 
 
 def open_state(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...], to_holders: bool) -> None:
@@ -153,6 +168,23 @@ def ask_again(ctx: Context, name: bytes) -> None:
     if placement is not None and placement.status == FAILED:
         ctx.consume(weigh_validators(ctx.state))
         _ask_validators(ctx, name, placement)
+
+
+def open_model(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...], task_id: bytes) -> None:
+    """Place a model as `open_state` does, in the room that the signers of its task's data have reserved."""
+    state = ctx.state
+    KEEPING.put(state, name, Keeping(room=0, within=task_id))
+    placement = _open(ctx, name, payer, items)
+    data = None if asked_validators(state, task_id) else PLACEMENTS.get(state, task_id)
+    signers = [seat.holder for seat in data.seats if seat.signed and seat.holder != payer] if data else []
+    committee = tuple(account for account in signers if can_take_seat(state, account, placement.lock, ctx.number))
+    if not committee or len(committee) < parameters(state).receipts:
+        _ask_validators(ctx, name, placement)
+        return
+    for account in committee:
+        take_seat(ctx, account, placement.lock)
+    FALLBACKS.put(state, name, Fallback(validators=(), reporters=()))
+    _seat_committee(ctx, name, replace(placement, committees=1), committee)
 
 
 def _open(ctx: Context, placement_id: bytes, payer: bytes, items: tuple[Item, ...]) -> Placement:
@@ -230,6 +262,7 @@ def release(ctx: Context, name: bytes) -> None:
     PLACEMENTS.delete(ctx.state, name)
     ITEMS.delete(ctx.state, name)
     FALLBACKS.delete(ctx.state, name)
+    KEEPING.delete(ctx.state, name)
     if (defaulter := DEFAULTERS.get(ctx.state, name)) is not None:
         unused = balances.held(ctx.state, defaulter, default_reason(name))
         balances.move_held(ctx, defaulter, default_reason(name), treasury.ACCOUNT, unused)
@@ -277,12 +310,17 @@ def sign_receipt(ctx: Context, origin: AccountId, args: SignReceipt) -> None:
     seats = tuple(Seat(holder=holder, signed=True) if seat.holder == holder else seat for seat in placement.seats)
     changed = replace(placement, seats=seats)
     ctx.deposit(ReceiptSigned(placement=args.placement, holder=holder, receipts=count_receipts(changed)))
-    if placement.status == PLACING and has_quorum(ctx.state, args.placement, changed):
-        changed = replace(changed, status=PLACED)
-        ctx.deposit(Placed(placement=args.placement))
-    PLACEMENTS.put(ctx.state, args.placement, changed)
-    if changed.status != placement.status:
-        _announce(ctx, args.placement)
+    is_awaited = placement.status == PLACING or (placement.status == LOST and _is_renewed(ctx.state, args.placement))
+    if is_awaited and has_quorum(ctx.state, args.placement, changed):
+        _mark_placed(ctx, args.placement, changed)
+    else:
+        PLACEMENTS.put(ctx.state, args.placement, changed)
+
+
+def _mark_placed(ctx: Context, placement_id: bytes, placement: Placement) -> None:
+    PLACEMENTS.put(ctx.state, placement_id, replace(placement, status=PLACED))
+    ctx.deposit(Placed(placement=placement_id))
+    _announce(ctx, placement_id)
 
 
 def _announce(ctx: Context, placement_id: bytes) -> None:
@@ -382,7 +420,7 @@ def _seat_committee(ctx: Context, placement_id: bytes, placement: Placement, com
 
 
 def _ask_validators(ctx: Context, placement_id: bytes, placement: Placement) -> None:
-    """Begin a round in which the active validators are asked for a state. Earlier receipts and reports lapse."""
+    """Begin a round in which the active validators are asked. Earlier receipts and reports lapse."""
     _free_seats(ctx, placement_id, placement.seats, placement.lock)
     validators = list_validators(ctx.state)
     FALLBACKS.put(ctx.state, placement_id, Fallback(validators=validators, reporters=()))
@@ -393,6 +431,9 @@ def _ask_validators(ctx: Context, placement_id: bytes, placement: Placement) -> 
 def _end_committee(ctx: Context, placement_id: bytes, placement: Placement) -> None:
     """End a committee's time for receipts: unlock unsigned seats and, if too few signed, ask others or give up."""
     ctx.consume(CALLS["blobs.deadline"])
+    if _is_renewed(ctx.state, placement_id) and (placement.status != PLACING or is_data(ctx.state, placement_id)):
+        _renew(ctx, placement_id, placement)
+        return
     # Not signing costs nothing: the chain cannot tell whether the holder was denied the bytes.
     unsigned = [seat for seat in placement.seats if not seat.signed]
     _free_seats(ctx, placement_id, unsigned, placement.lock)
@@ -405,16 +446,48 @@ def _end_committee(ctx: Context, placement_id: bytes, placement: Placement) -> N
         _close(ctx, placement_id, replace(changed, pay=0))
         PLACEMENTS.put(ctx.state, placement_id, replace(changed, status=FAILED, seats=(), pot=0))
         _announce(ctx, placement_id)
-    elif FALLBACKS.contains(ctx.state, placement_id):
+    elif FALLBACKS.contains(ctx.state, placement_id) or changed.committees >= COMMITTEES:
         ctx.consume(weigh_validators(ctx.state))
         _ask_validators(ctx, placement_id, changed)
     else:
         _await_draw(ctx, placement_id, changed, ctx.number)
 
 
+def _is_renewed(state: State, placement_id: bytes) -> bool:
+    """Return whether validators hold a lasting placement, whose seats stay open."""
+    return KEEPING.contains(state, placement_id) and bool(asked_validators(state, placement_id))
+
+
+def _renew(ctx: Context, placement_id: bytes, placement: Placement) -> None:
+    """Ask the present validator set to keep a lasting placement. Rounds lengthen with its age, so a week has few."""
+    state = ctx.state
+    ctx.consume(2 * weigh_validators(state))
+    # Too few receipts lapse. Otherwise validators could each fill their stores with another task, and none would start.
+    renewed = renew_seats(
+        state, placement_id, replace(placement, seats=()) if placement.status == PLACING else placement
+    )
+    backoff = min(max(ctx.clock - placement.since, 0) // 8, day_blocks(system.parameters(state)) // 8)
+    deadline = ctx.clock + compute_time(state, ITEMS.get(state, placement_id) or ()) + backoff
+    renewed = replace(renewed, deadline=deadline)
+    DUES.schedule(state, deadline, Due(placement=placement_id, status=PLACING, committees=placement.committees))
+    if asked := tuple(seat.holder for seat in renewed.seats if not seat.signed and seat not in placement.seats):
+        ctx.deposit(CommitteeDrawn(placement=placement_id, committee=asked, deadline=deadline))
+
+    is_available = has_quorum(state, placement_id, renewed)
+    if is_available and placement.status == LOST:
+        _mark_placed(ctx, placement_id, renewed)
+        return
+    if not is_available and placement.status == PLACED:
+        ctx.deposit(PlacementLost(placement=placement_id, receipts=count_receipts(renewed)))
+        renewed = replace(renewed, status=LOST)
+    PLACEMENTS.put(state, placement_id, renewed)
+
+
 def _is_last_round(state: State, placement_id: bytes, placement: Placement) -> bool:
     """Return whether a placement fails if its present committee times out."""
-    return placement.committees >= COMMITTEES and not is_inconclusive(state, placement_id, placement)
+    if placement.committees < COMMITTEES or is_data(state, placement_id):
+        return False
+    return not is_inconclusive(state, placement_id, placement)
 
 
 def _free_seats(ctx: Context, placement_id: bytes, seats: Sequence[Seat], lock: int) -> None:

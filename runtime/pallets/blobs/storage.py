@@ -29,7 +29,7 @@ class PlacementStatus(StrEnum):
     FAILED = "failed"
     """Too few signed by the last committee's deadline. Nobody is paid."""
     LOST = "lost"
-    """It was placed, but unanswered chunk challenges have left too few receipts."""
+    """It was placed, but unanswered chunk challenges or changes of the validator set have left too few receipts."""
 
 
 DRAWING, PLACING, PLACED, FAILED, LOST = map(str, PlacementStatus)
@@ -38,7 +38,7 @@ OPEN = (DRAWING, PLACING, PLACED, LOST)
 """Statuses in which the pot is held, and seats are answerable for what they signed."""
 
 COMMITTEES = 2
-"""Committees that are asked before a placement fails. An inconclusive round of validators is repeated beyond that."""
+"""Committees of holders that are asked for a task's data, before the validators are."""
 
 
 class Holder(Record):
@@ -105,12 +105,21 @@ class Placement(Record):
 
 
 class Fallback(Record):
-    """The validators' part in the placement of a demanded state."""
+    """The validators' part in a placement."""
 
     validators: tuple[Member, ...]
     """The validators that were asked in this round; none while it is the holders' turn."""
     reporters: tuple[AccountId, ...]
     """Those that have reported the state as missing in this round."""
+
+
+class Keeping(Record):
+    """The terms of a *lasting* placement: a task's data or its model, which may be needed for weeks."""
+
+    room: U63
+    """The bytes that a receipt also promises to keep free, for the task's model."""
+    within: bytes
+    """For a model, the id of its task, whose placement has reserved the room for it. Empty for a task's data."""
 
 
 class ChallengeKey(Record):
@@ -168,7 +177,9 @@ PLACEMENTS: Map[bytes, Placement] = PALLET.map("placements", Hash, Placement)
 ITEMS: Map[bytes, tuple[Item, ...]] = PALLET.map("items", Hash, tuple[Item, ...])
 """The blobs of each placement."""
 FALLBACKS: Map[bytes, Fallback] = PALLET.map("fallbacks", Hash, Fallback)
-"""Placements of demanded states, which go to the validators if holders do not take them."""
+"""Placements that validators hold, or that go to them if their first committee of holders does not sign."""
+KEEPING: Map[bytes, Keeping] = PALLET.map("keeping", Hash, Keeping)
+"""Placement id -> the terms of a lasting placement."""
 DEFAULTERS: Map[bytes, bytes] = PALLET.map("defaulters", Hash, AccountId)
 """Lost placement -> the holder whose slash pays for placing its blobs again."""
 CHALLENGES: Map[ChallengeKey, Challenge] = PALLET.map("challenges", ChallengeKey, Challenge)
@@ -255,8 +266,8 @@ class Placed(Record):
 
 @PALLET.event
 class PlacementFailed(Record):
-    """Too few holders signed, even in a second committee. Or the validators, who store a demanded checkpoint as a last
-    resort, reported that they could not fetch it."""
+    """The validators reported that they could not fetch a checkpoint or model. For data that were placed before runtime
+    version 8: too few holders signed, even in a second committee."""
 
     placement: Hash
     """The placement's id."""
@@ -266,7 +277,7 @@ class PlacementFailed(Record):
 
 @PALLET.event
 class PlacementLost(Record):
-    """Too many holders failed a chunk challenge, so the blobs no longer count as available."""
+    """Too many signers failed a chunk challenge or left the validator set, so the blobs no longer count as available."""
 
     placement: Hash
     """The placement's id."""
@@ -360,7 +371,7 @@ class NotAHolder(DispatchError):
 
 @PALLET.error
 class AvailabilityOff(DispatchError):
-    """This network does not use holders, so the data or checkpoint cannot be placed."""
+    """This network has neither holders nor several validators, so data cannot be placed."""
 
 
 @PALLET.error

@@ -1,4 +1,4 @@
-"""Validators as the last committee of a demanded state.
+"""Validators as the last committee of a placement, and the only one on a network without holders.
 
 Holders need only a bond, so a party to a task may control them. The chain already assumes that less than a third of the
 validators' stake is dishonest. So all validators are asked, and receipts of more than a third of the stake place the
@@ -8,6 +8,9 @@ Validators that could not fetch the state report that. It was withheld if it is 
 of the stake signed or reported: then more than a third reported, so an honest validator did. Receipts count here, or a
 solver could serve just too few validators for either outcome. Silence shows nothing: a round with too few receipts and
 too few reports is *inconclusive*, and the validators are asked again, as often as it takes.
+
+A task's data cannot be reported, since a submitter that is away has done no wrong. The seats of a lasting placement
+stay open until it is released, and follow the validator set (`renew_seats`).
 
 A validator's node has only its session key, whose account owns nothing. That key may sign for the validator's seat, and
 pays no fee for it. These seats lock no bond.
@@ -24,9 +27,11 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import session, system
 from solvent.runtime.pallets.blobs.storage import (
     FALLBACKS,
+    KEEPING,
     PALLET,
     PLACEMENTS,
     PLACING,
+    Fallback,
     NotAsked,
     Placement,
     Seat,
@@ -38,6 +43,8 @@ from solvent.runtime.weights import CALLS
 
 REPORT_BLOCKS = 32
 """The time for reports, which follows the validators' time for receipts. A late receipt still counts."""
+MOST_DEPARTED = 16
+"""The most seats that a placement keeps for signers that have left the validator set."""
 
 
 class ReportMissing(Record):
@@ -93,6 +100,31 @@ def has_quorum(state: State, name: bytes, placement: Placement) -> bool:
     return _exceed(validators, signed, thirds=1)
 
 
+def is_data(state: State, name: bytes) -> bool:
+    """Return whether a placement is a task's data, which is asked for until it is released, and never fails."""
+    keeping = KEEPING.get(state, name)
+    return keeping is not None and not keeping.within
+
+
+def renew_seats(state: State, name: bytes, placement: Placement) -> Placement:
+    """Give a placement's seats to the active validators, and return its record, which the caller stores.
+
+    A receipt stays while its validator keeps its session key. Signers that have left the set count for nothing. They
+    keep their seats while the active ones lack a quorum, since they may have the only copies.
+    """
+    signed = {seat.holder for seat in placement.seats if seat.signed}
+    signers = [member for member in asked_validators(state, name) if member.account in signed]
+    keys = {member.account: member.key for member in signers}
+    active = list_validators(state)
+    seats = [Seat(holder=member.account, signed=keys.get(member.account) == member.key) for member in active]
+    departed: list[Member] = []
+    if not _exceed(active, {seat.holder for seat in seats if seat.signed}, thirds=1):
+        accounts = {member.account for member in active}
+        departed = [replace(member, weight=0) for member in signers if member.account not in accounts][:MOST_DEPARTED]
+    FALLBACKS.put(state, name, Fallback(validators=(*active, *departed), reporters=()))
+    return replace(placement, seats=(*seats, *(Seat(holder=member.account, signed=True) for member in departed)))
+
+
 def is_inconclusive(state: State, name: bytes, placement: Placement) -> bool:
     """Return whether validators were asked, and at most two thirds of their stake signed or reported."""
     fallback = FALLBACKS.get(state, name)
@@ -111,7 +143,7 @@ def _exceed(validators: tuple[Member, ...], accounts: set[bytes], thirds: int) -
 def receipts_needed(state: State, name: bytes) -> int:
     """Return how many receipts make a placement available; for validators, assuming equal stakes."""
     validators = asked_validators(state, name)
-    return len(validators) // 3 + 1 if validators else parameters(state).receipts
+    return sum(member.weight > 0 for member in validators) // 3 + 1 if validators else parameters(state).receipts
 
 
 def may_report(state: State, origin: bytes, args: ReportMissing) -> bool:
@@ -119,6 +151,8 @@ def may_report(state: State, origin: bytes, args: ReportMissing) -> bool:
     placement = PLACEMENTS.get(state, args.placement)
     fallback = FALLBACKS.get(state, args.placement)
     if placement is None or placement.status != PLACING or fallback is None or not fallback.validators:
+        return False
+    if is_data(state, args.placement):
         return False
     account = seat_owner(state, args.placement, origin)
     blocks_left = placement.deadline - system.CLOCK.get(state)

@@ -160,7 +160,7 @@ ON_REGISTERED.append(_demand_model)
 def place_model(ctx: Context, key: DemandKey, demand: Demand, items: Sequence[blobs.Item]) -> None:
     """Ask a committee to store a model whose solver has answered. Its placement has no pot, since the escrow pays."""
     solver = tasks.require_task(ctx.state, key.task).solver
-    blobs.open_state(ctx, demand.placement, solver, tuple(items), blobs.is_on(ctx.state))
+    blobs.open_model(ctx, demand.placement, solver, tuple(items), key.task)
     DELIVERING.put(ctx.state, demand.placement, key.task)
     DEMANDS.put(ctx.state, key, replace(demand, answered=True))
 

@@ -26,7 +26,8 @@ Calls
 -----
 - Anybody: ``submit`` and ``submit_counted`` (`calls`), ``submit_for`` (`private`), ``submit_with_options``,
   ``submit_with_requirements`` and ``submit_with_frozen`` (`options`). All go through `calls.enter`.
-- The submitter: ``place_data`` and ``cancel`` (`calls`), ``locate`` (`locations`), ``name`` (`names`).
+- The submitter: ``place_data`` and ``place_unhosted`` (`placing`), ``cancel`` (`calls`), ``locate`` (`locations`),
+  ``name`` (`names`).
 - The solver: ``accept``, ``decline`` and ``heartbeat`` (`calls`), ``attach_losses`` (`curves`).
 
 States
@@ -40,7 +41,7 @@ profiling           profiling  the verifier declines, misses a deadline or is re
 profiling           pooled     the profile stands, and finds the task fit                `lifecycle.enter_pool`
 profiling           failed     the profile stands, and finds the task unfit              `lifecycle.fail`
 profiling, pooled   expired    nobody is drawn within ``pool_blocks``                    `assignment`
-profiling, pooled   cancelled  the submitter cancels, or the data's placement fails      `calls`, `assignment`
+profiling, pooled   cancelled  the submitter cancels                                     `calls.cancel`
 pooled              assigned   a solver is drawn                                         `assignment`
 assigned            training   the solver accepts                                        `calls.accept`
 assigned            cancelled  the submitter cancels, and compensates the solver         `calls.cancel`
@@ -75,7 +76,7 @@ from solvent.runtime.pallets.tasks.assignment import (
 )
 from solvent.runtime.pallets.tasks.assurance import FULL, SAMPLED, Assurance, assurance_of, describe_assurance
 from solvent.runtime.pallets.tasks.calls import (
-    HAS_PROOF, Accept, Cancel, Decline, Heartbeat, PlaceData, Submit, SubmitCounted, awaits_solver, count_distinct,
+    HAS_PROOF, Accept, Cancel, Decline, Heartbeat, Submit, SubmitCounted, awaits_solver, count_distinct,
     most_distinct, require_solver, validate_submission, weigh_submission,
 )
 from solvent.runtime.pallets.tasks.candidates import Candidates
@@ -88,6 +89,8 @@ from solvent.runtime.pallets.tasks.lifecycle import (
 from solvent.runtime.pallets.tasks.pruning import PRUNERS, forget_tasks, use_derived
 from solvent.runtime.pallets.tasks.size_limits import require_storable
 from solvent.runtime.pallets.tasks.locations import Locate
+from solvent.runtime.pallets.tasks.inputs import KEEPING_SINCE, has_data, needs_placement
+from solvent.runtime.pallets.tasks.placing import PlaceData, PlaceUnhosted, list_inputs
 from solvent.runtime.pallets.tasks.accounting import (
     SlashSplit, compute_winner_share, escrow_reason, fine_worker, list_open, record_payment, record_slash, pay,
     slash_worker,

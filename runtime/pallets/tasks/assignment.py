@@ -18,6 +18,7 @@ from solvent.runtime.pallets import blobs, system, transaction_payment, workers
 from solvent.runtime.pallets.tasks.accounting import fine_worker
 from solvent.runtime.pallets.tasks.candidates import Candidates
 from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, TRAIN
+from solvent.runtime.pallets.tasks.inputs import has_data
 from solvent.runtime.pallets.tasks.lifecycle import accept_by, drop_solver, finish, pass_on, penalise_solver, put_task
 from solvent.runtime.pallets.tasks.minimum_prices import least_solver_price
 from solvent.runtime.pallets.tasks.pool import count_towards_floor, draw_budget
@@ -158,7 +159,7 @@ def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParamet
     fixed only once both hold (`DRAWABLE`), so that neither can choose a beacon by waiting.
     """
     state = ctx.state
-    data_status = blobs.status(ctx.state, item.task) if blobs.is_on(ctx.state) else blobs.PLACED
+    data_status = blobs.PLACED if has_data(state, item.task) else blobs.status(state, item.task)
     if data_status != blobs.PLACED:
         DRAWABLE.delete(state, item.task)
     is_over = ctx.clock >= task.deadline or data_status == blobs.FAILED
@@ -269,9 +270,8 @@ def is_being_drawn(ctx: Context, name: bytes, task: Task) -> bool:
     needed = DRAWABLE.get(ctx.state, name)
     if needed is None or task.status != POOLED or system.has_one_author(state):
         return False
-    has_data = not blobs.is_on(state) or blobs.status(state, name) == blobs.PLACED
     is_known = system.NUMBER.get(state) >= system.beacon_due(state, task.since)
-    return has_data and is_known and len(find_solvers(ctx, task, needed).draw(name, 2)) > 1
+    return has_data(state, name) and is_known and len(find_solvers(ctx, task, needed).draw(name, 2)) > 1
 
 
 def _least_price(state: State, task: Task) -> int:

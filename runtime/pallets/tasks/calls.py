@@ -24,7 +24,7 @@ from solvent.runtime.pallets.tasks.lifecycle import (
     seek_profile,
 )
 from solvent.runtime.pallets.tasks.models import price_model, store_model
-from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate, scalar_bytes
+from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate
 from solvent.runtime.pallets.tasks.programs import (
     check_bytes,
     check_weight,
@@ -118,16 +118,6 @@ class Submit(Record):
     """The encoded program of the initialisation; empty if the spec names none."""
     start: tuple[Hash, ...]
     """The roots of the start state's tensors, in the order of their names."""
-
-
-class PlaceData(Record):
-    """Have holders store the task's samples (a blob of ``data_size`` bytes), step scalars and start state until it is
-    over."""
-
-    task: Hash
-    """The task's id."""
-    data_size: U63
-    """The size of the samples' blob, in bytes."""
 
 
 class Accept(Record):
@@ -298,25 +288,6 @@ def start_items(state: State, task: bytes) -> tuple[blobs.Item, ...]:
     """Return the blobs of a task's start state: its tensors or, for a private task, their encrypted packs."""
     readers = groups.READERS.get(state, task)
     return (STARTS.get(state, task) or ()) if readers is None else readers.start
-
-
-def _weigh_placement(state: State, args: PlaceData) -> int:
-    """Return the weight of listing the tensors of a task's start state."""
-    return CALLS["tasks.submit.tensor"] * len(STARTS.get(state, args.task) or ())
-
-
-@PALLET.call(weight=CALLS["tasks.place_data"], load=_weigh_placement)
-def place_data(ctx: Context, origin: AccountId, args: PlaceData) -> None:
-    """Place the task's data with holders. On a network that requires availability, no worker is drawn before. It can be
-    repeated if too many holders have lost the data."""
-    task = require_task(ctx.state, args.task)
-    if origin != task.submitter:
-        raise NotTheSubmitter(f"task {args.task.hex()} was submitted by another account")
-    require_status(task, PROFILING, POOLED)
-    samples = blobs.Item(root=task.spec.data_blob, size=args.data_size)
-    scalars = blobs.Item(root=task.spec.scalars_blob, size=scalar_bytes(task.spec))
-    items = (samples, scalars, *start_items(ctx.state, args.task))
-    blobs.open_placement(ctx, args.task, origin, tuple(item for item in items if item.size))
 
 
 def awaits_solver(status: str) -> Callable[[State, bytes, Any], bool]:

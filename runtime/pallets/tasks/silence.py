@@ -11,9 +11,10 @@ from functools import partial
 from solvent.runtime.codec import replace
 from solvent.runtime.deadlines import Cursor, DeadlineQueue
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import blobs, system, workers
+from solvent.runtime.pallets import system, workers
 from solvent.runtime.pallets.tasks.assignment import find_needed_verifiers, find_solvers, on_training_missed
 from solvent.runtime.pallets.tasks.candidates import build_dry_run
+from solvent.runtime.pallets.tasks.inputs import has_data
 from solvent.runtime.pallets.tasks.storage import PALLET, TASKS, TRAINING, Task
 from solvent.runtime.pallets.workers import leases, presence
 from solvent.runtime.pallets.workers.presence import Silence, SilenceCheck
@@ -77,7 +78,7 @@ def _seek_replacement(ctx: Context, task_id: bytes, task: Task, seen_since: int)
 
     This picks nobody: the draw takes a later beacon.
     """
-    if blobs.is_on(ctx.state) and blobs.status(ctx.state, task_id) != blobs.PLACED:
+    if not has_data(ctx.state, task_id):
         return False
     pooled = replace(task, since=ctx.number, excluded=(*task.excluded, task.solver))
     if not find_solvers(ctx, pooled, ()).seek_present(1, seen_since):  # first, since counting the pool costs more

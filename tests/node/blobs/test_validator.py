@@ -125,6 +125,7 @@ def test_a_solver_that_stalls_many_states_delays_only_its_own() -> None:
         blobs.FALLBACKS.put(state, name, blobs.FALLBACKS.get(state, market.name))
     node, nursery = Mock(), Mock()
     node.ledger.state.return_value, node.blobs.reservable.return_value = state, 2**30
+    node.blobs.count_promised.return_value = 0
     holder = ValidatorHolder(node, SeedSigner(derive_seed(key(ALICE))))
     holder._look(nursery)
     assert {call.args[1] for call in nursery.start_soon.call_args_list} == {*stalled[:STATES], market.name}
