@@ -23,6 +23,7 @@ from solvent.ml.submitter.accounting.task_names import require_public_name
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.launch.cost_cap import choose_limit, create_within_budget, fit_quote
 from solvent.ml.submitter.run import SINGLE, Run
+from solvent.ml.submitter.tasks.keepers import AbsenceAdvice
 from solvent.ml.submitter.tasks.placed_models import describe_keeping
 from solvent.ml.submitter.tasks.private_tasks import explain_allowlist_shortage, resolve_allowlist
 from solvent.ml.submitter.tasks.task_files import tasks_folder
@@ -80,6 +81,8 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
             keeping = describe_keeping(client, task_id)
             if not as_json:
                 say(f"Submitted task 0x{task_id.hex()}")
+            if not as_json and not options["wait"] and (advice := AbsenceAdvice(client).describe([task_id])[0]):
+                say(advice)
             if options["wait"]:
                 display = Display(sys.stderr if as_json else None)
                 for event in run:

@@ -37,11 +37,10 @@ class Forecast(NamedTuple):
 
 def seconds_of_round(network: Parameters, shards: int = 1) -> float:
     """Return a round's chain latency in seconds. Shards are submitted in sequence. Each takes a block for its task, one
-    for its lineage, and one for its holders if any; a development chain makes those blocks at once."""
+    for its lineage, and one to place its data; a development chain makes those blocks at once."""
     blocks = LATENCY_BLOCKS
     if not network.block.instant_finality:
-        blocks_per_shard = 3 if network.blobs.receipts else 2
-        blocks += network.consensus.beacon_outputs + (shards - 1) * blocks_per_shard
+        blocks += network.consensus.beacon_outputs + (shards - 1) * 3
     return blocks * network.block.slot_milliseconds / 1000
 
 

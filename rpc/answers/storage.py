@@ -56,10 +56,11 @@ class SeatJson(TypedDict):
 
 class PlacementJson(TypedDict):
     """Blobs that a committee stores. They are the checkpoint that ``segment`` starts from or, if ``segment`` is null,
-    the task's data. ``status`` is one of:
+    the task's data. A receipt for those also reserves ``room`` bytes for the model, until they are released. ``status``
+    is one of:
 
     - ``drawing``: the committee is being drawn.
-    - ``placing``: its holders must sign by clock height ``deadline``.
+    - ``placing``: its holders must sign by clock height ``deadline``. For a task's data, validators are then asked.
     - ``placed``: at least ``needed`` holders have signed.
     - ``failed``: too few signed.
     - ``lost``: too few remain.
@@ -77,6 +78,7 @@ class PlacementJson(TypedDict):
     payer: AccountJson
     blobs: int
     size: AmountJson
+    room: AmountJson
     pot: AmountJson
     pay: AmountJson | None
     lock: AmountJson | None

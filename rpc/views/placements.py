@@ -74,6 +74,7 @@ def summarize(node: NodeView, indexes: Indexes, name: bytes) -> PlacementJson | 
         "payer": to_ss58(terms.payer),
         "blobs": blob_count,
         "size": str(size),
+        "room": str(keeping.room if (keeping := blobs.KEEPING.get(state, name)) else 0),
         "pot": str(terms.pot),
         "pay": str(live.pay) if live else None,
         "lock": str(live.lock) if live else None,

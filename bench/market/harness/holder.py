@@ -132,7 +132,7 @@ class Holder(BlobHolder):
 
 
 class Validator(Holder, ValidatorHolder):
-    """A validator's node, as far as it holds data, models and demanded states. It signs with the validator's account."""
+    """A validator's node, as far as it holds what is placed. It signs with the validator's account."""
 
     def _is_connected(self) -> bool:
         return True

@@ -14,19 +14,21 @@ from solvent.errors import ExtrinsicUsurped
 from solvent.ml import training
 from solvent.ml.submitter.accounting.journal import Journal, PendingCall
 from solvent.ml.submitter.errors import BudgetExceeded
+from solvent.ml.submitter.inputs.base_models import find_best
 from solvent.ml.submitter.pricing.block_space import ENVELOPE_BYTES
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.tasks.keepers import places_data
 from solvent.ml.submitter.tasks.private_tasks import resolve_allowlist
 from solvent.ml.submitter.tasks.task_files import Hosting
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.executive import Failure
-from solvent.runtime.pallets import blobs, disputes, groups, system, tasks
+from solvent.runtime.pallets import blobs, disputes, groups, session, system, tasks
 from solvent.runtime.pallets.disputes.demands import DEMANDS_VERSION
 from solvent.runtime.pallets.tasks.frozen import list_changing_sizes, locate_frozen
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME
-from solvent.runtime.pallets.tasks.pricing import scalar_bytes, state_bytes
+from solvent.runtime.pallets.tasks.pricing import state_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.size_limits import sealed_sizes
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
@@ -46,6 +48,8 @@ READER_BYTES = 160
 """The bytes that a private task's submission needs for each reader's keys."""
 HOSTED_FILES = 3
 """The files of a compiled folder that workers may fetch from its URL: samples, step scalars and start state."""
+INDEX_BYTES = 3
+"""The bytes with which a call names a start tensor that it does not place."""
 LOCATION_BYTES = 80
 """What a location has besides the URL that the user gave: a root, a file's name, and their encoding."""
 
@@ -163,7 +167,7 @@ class Budget:
         if isinstance(call, blobs.ChallengeChunk):
             bond: int = self._client.read(system.PARAMETERS).blobs.challenge_bond
             return bond + _price_answer(self._client, call)
-        if isinstance(call, tasks.PlaceData):
+        if isinstance(call, tasks.PlaceData | tasks.PlaceUnhosted):
             return _price_placement(self._client, call)
         return 0
 
@@ -215,14 +219,14 @@ def _price_answer(client: Client, call: disputes.DemandState | blobs.ChallengeCh
     return _allow_for_rise(compute_prepaid_fees(client, call))
 
 
-def _price_placement(client: Client, call: tasks.PlaceData) -> int:
-    """Return what holders are paid for a task's samples, step scalars and start state."""
+def _price_placement(client: Client, call: tasks.PlaceData | tasks.PlaceUnhosted) -> int:
+    """Return the most that holders or validators are paid for a task's samples, step scalars and start state."""
     spec = client.read(tasks.TASKS, call.task).spec
     readers = client.read(groups.READERS, call.task)
     # A private task's start state is encrypted, and so has other sizes.
     start_blobs = client.read(tasks.STARTS, call.task) if readers is None else readers.start
-    start_bytes = sum(blob.size for blob in start_blobs or ())
-    size = call.data_size + scalar_bytes(spec) + start_bytes
+    hosted = frozenset(call.hosted if isinstance(call, tasks.PlaceUnhosted) else ())
+    size = sum(blob.size for blob in tasks.list_inputs(spec, call.data_size, start_blobs or (), hosted))
     return blobs.pot_for(client.read(system.PARAMETERS).blobs, size)
 
 
@@ -241,7 +245,7 @@ def estimate_fees(  # noqa: PLR0913 - all that decides the fees
     *,
     is_proxy: bool = False,
 ) -> int:
-    """Return the maximum transaction fees and holders' pay for submitting a bundle with an ``init`` program.
+    """Return the maximum transaction fees and storage fees for submitting a bundle with an ``init`` program.
 
     :param shards: the task has the samples of one of so many shards.
     :param other_calls: the bytes and weight of each further call that the task needs.
@@ -258,14 +262,18 @@ def estimate_fees(  # noqa: PLR0913 - all that decides the fees
     if urls_length:
         calls.append((urls_length, CALLS["tasks.locate"]))
 
-    holders_pay = 0
-    if network.blobs.receipts:
-        holders_weight = CALLS["blobs.holder"] * len(client.read(blobs.ROSTER))
-        tensors_weight = CALLS["tasks.submit.tensor"] * len(start_sizes)
-        calls.append((0, CALLS["tasks.place_data"] + holders_weight + tensors_weight))
-        size = bundle.data_file.stat().st_size // shards + len(bundle.scalars) + sum(start_sizes)
-        holders_pay = blobs.pot_for(network.blobs, sealed_size(size + training.tensor_files.HEADER_ALLOWANCE))
-    return _price_calls(client, calls, is_proxy) + holders_pay
+    if not places_data(client):
+        return _price_calls(client, calls, is_proxy)
+    keepers = len(client.read(blobs.ROSTER)) + len(client.read(session.MEMBERS))
+    weight = CALLS["blobs.holder"] * keepers + 2 * CALLS["tasks.submit.tensor"] * (len(start_sizes) + 2)
+    calls.append((INDEX_BYTES * len(start_sizes), CALLS["tasks.place_data"] + weight))
+    data_bytes = bundle.data_file.stat().st_size // shards
+    size = data_bytes + len(bundle.scalars) + sum(start_sizes)
+    if not network.blobs.receipts:  # validators are spared what URLs serve
+        size -= _measure_hosted(bundle, init, options)
+        size -= data_bytes if request.hosting.folder or request.hosting.data_urls else 0
+    storage_fees = blobs.pot_for(network.blobs, sealed_size(size + training.tensor_files.HEADER_ALLOWANCE))
+    return _price_calls(client, calls, is_proxy) + storage_fees
 
 
 def estimate_demand(client: Client, offer: Offer) -> int:
@@ -314,6 +322,20 @@ def measure_submission(
         length += READER_BYTES * readers
         weight += CALLS["groups.key"] * readers
     return length, weight
+
+
+def _measure_hosted(bundle: Bundle, init: bytes, options: tasks.Options) -> int:
+    """Return the frozen bytes of a start state that its hub serves. It does so in every round of a run."""
+    train = check_bytes(bundle.record.train)
+    init_program = check_bytes(init) if init else None
+    start = (init_program or train).start_state
+    indexes = {index for index in locate_frozen(train, init_program) if index is not None}
+    frozen = {start[index][0]: start[index][2].bytes for index in indexes}
+    if not frozen or not options.base_url:
+        return 0
+    roots = bundle.start_roots
+    best = find_best(bundle.repository or "", bundle.start, roots)
+    return sum(size for name, size in frozen.items() if best and roots.get(name) in best[1])
 
 
 def _measure_urls(hosting: Hosting) -> int:

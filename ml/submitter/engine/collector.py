@@ -126,6 +126,7 @@ class Collector:
         if any(entry.task in ended and entry.paid is None for entry in entries.values()):
             record_costs(context)  # now, since the ending may fail the run
         context.seen_running = snapshots.keys() - ended
+        yield from context.watcher.absence.advise([task for task, seen in snapshots.items() if seen and not seen.over])
         for job in jobs:
             entry = entries[job.key]
             snapshot = snapshots[entry.task]

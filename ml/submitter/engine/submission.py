@@ -14,7 +14,7 @@ from solvent.keys import ProxySeed, account_of
 from solvent.ml import training
 from solvent.ml.progress import stage, transferring
 from solvent.ml.submitter.engine.dev_admission import wait_for_admission
-from solvent.ml.submitter.engine.placement import require_placeable
+from solvent.ml.submitter.engine.placement import build_placement, require_placeable
 from solvent.ml.submitter.errors import ChainRefused, MarketBusy
 from solvent.ml.submitter.inputs.base_models import find_best
 from solvent.ml.submitter.inputs.start_state import fetch_start
@@ -22,6 +22,7 @@ from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot
 from solvent.ml.submitter.pricing.costs import market_of, price
 from solvent.ml.submitter.pricing.offer import Offer, make_offer
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
+from solvent.ml.submitter.tasks.keepers import needs_placement
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch, rescue_task
 from solvent.ml.submitter.tasks.private_tasks import (
     Allowlist,
@@ -41,7 +42,7 @@ from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import blobs, system, tasks
 from solvent.runtime.pallets.tasks import Location, Task, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS
+from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, POOLED
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -94,7 +95,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     list_lineage: Callable[[bytes], Sequence[Record]] = lambda _: (),
     omits_frozen: bool = False,
 ) -> bytes:
-    """Upload a task's blobs, submit it, and have holders keep its data; return its id.
+    """Upload a task's blobs, submit it, and have holders or validators keep its data; return its id.
 
     What the chain or the node has already is not sent again, so an interrupted call can be repeated with the same spec.
 
@@ -157,8 +158,9 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
         if allowlist is not None:  # an older release may have journaled its key
             rescue_task(client, secret_key, task_id, sender)
         _send_locations(client, sender, secret_key, task_id, locations)
-        if has_holders:
-            _place_data(client, sender, secret_key, task_id, bundle, is_private=allowlist is not None)
+        is_waiting = existing is None or existing.status in (tasks.PROFILING, POOLED)
+        if is_waiting and needs_placement(client, task_id) and client.read(blobs.PLACEMENTS, task_id) is None:
+            _place_data(client, sender, secret_key, bundle, spec, state, is_private=allowlist is not None)
     if allowlist is not None:
         KeyWatch(client, allowlist.group, account, secret_key, sender).rotate_exposed()
     return task_id
@@ -247,17 +249,19 @@ def _send_locations(
 
 
 def _place_data(
-    client: Client, sender: Sender, secret_key: bytes, task_id: bytes, bundle: Bundle, is_private: bool
+    client: Client, sender: Sender, secret_key: bytes, bundle: Bundle, spec: TaskSpec, state: Tensors, is_private: bool
 ) -> None:
-    """Pay holders to keep a task's data."""
+    """Pay holders or validators to keep a task's data."""
     from solvent.ml.privacy.encryption import sealed_size
 
-    if client.read(blobs.PLACEMENTS, task_id) is not None:
-        return
+    task_id = tasks.compute_task_id(spec)
     size = bundle.data_file.stat().st_size
-    if is_private:
-        size = sealed_size(size)
-    outcome = send_and_wait(sender, secret_key, "tasks", tasks.PlaceData(task_id, size))
+    hosted_roots = {location.root for location in client.read(tasks.LOCATIONS, task_id) or ()}
+    options: tasks.Options | None = client.read(tasks.OPTIONS, task_id)
+    if options is not None and options.base_url:
+        hosted_roots |= _find_base_model(bundle, spec, state)[1]
+    call = build_placement(client, spec, sealed_size(size) if is_private else size, hosted_roots)
+    outcome = send_and_wait(sender, secret_key, "tasks", call)
     require_accepted(outcome, "to place its data", _advise_cancelling(task_id))
 
 
@@ -291,13 +295,15 @@ def _upload_public(
     """Upload a task's blobs unless they are hosted, and return the call that submits it, without its options."""
     from solvent.ml.training.saved_models.companions import upload_companions
 
-    start_sizes = [array.nbytes for array in state.values()]
-    require_placeable(client, [bundle.data_file.stat().st_size, len(bundle.scalars), *start_sizes])
     tensor_roots = _hash_start(bundle, spec, state)
     tensors_to_upload = {}
     if spec.start not in hosted_roots:
         tensors_to_upload = {name: array for name, array in state.items() if tensor_roots[name] not in hosted_roots}
     tensor_bytes = sum(array.nbytes for array in tensors_to_upload.values())
+    files = {spec.data_blob: bundle.data_file.stat().st_size, spec.scalars_blob: len(bundle.scalars)}
+    placed_tensors = state if client.read(system.PARAMETERS).blobs.receipts else tensors_to_upload
+    file_sizes = [size for root, size in files.items() if root not in hosted_roots]
+    require_placeable(client, [*file_sizes, *(array.nbytes for array in placed_tensors.values())])
 
     with transferring("uploading", len(bundle.scalars) + bundle.data_file.stat().st_size + tensor_bytes):
         if spec.data_blob not in hosted_roots:

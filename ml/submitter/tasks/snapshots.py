@@ -19,6 +19,7 @@ from solvent.ml.submitter.retry import Waiting, log, repeat
 from solvent.ml.submitter.tasks.accusations import advise_on_accusation, find_accusation
 from solvent.ml.submitter.tasks.declines import Declines, count_other_solvers, read_declines
 from solvent.ml.submitter.tasks.dev_failures import WorkerWatch
+from solvent.ml.submitter.tasks.keepers import AbsenceAdvice, MissingReceipts, read_missing_receipts
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch
 from solvent.ml.submitter.tasks.silences import Silence, fetch_silences
 from solvent.ml.training.updates import ENDS, find_update_ends
@@ -86,6 +87,8 @@ class Snapshot:
     """The solvers that have declined it, until one accepts."""
     silences: tuple[Silence, ...] = ()
     """The workers that the task is waiting for, and that seem to be offline."""
+    missing_receipts: MissingReceipts | None = None
+    """Who has yet to store its data, before any worker is drawn."""
 
     def count_updates(self, steps: int) -> int:
         """Return the number of optimizer updates in the task's first ``steps``."""
@@ -120,6 +123,8 @@ class Snapshot:
         """Why the task expired or was unfit for tolerant mode; otherwise empty."""
         if self.task.status == EXPIRED:
             missing = f"no solver{self._worker_terms}, or too few verifiers, could be found in time at its price limit"
+            if self.missing_receipts:
+                missing += f", or {self.missing_receipts.keepers} lacked its data or the space for it"
             return missing + self._declines_note
         if self.task.status == FAILED and self.finding is not None and not self.finding.fit:
             return profiles.explain_unfit(self.task, self.finding)
@@ -141,6 +146,8 @@ class Snapshot:
             return "waiting for the solver to deliver the model"
         if self.silences:
             return "; ".join(map(str, self.silences))
+        if self.missing_receipts and not self.over:
+            return f"waiting for {self.missing_receipts}"
         if self.shortage:
             return f"waiting for {self.shortage}"
         if status in (PROVED, AUDITING) and self.board is not None:
@@ -217,6 +224,7 @@ def take_snapshot(client: Client, task_id: bytes, at: bytes | None = None) -> Sn
         min_speed=_read_min_speed(client, task_id, task, runtime_version, at),
         shortage=_read_verifier_shortage(client, task_id, task, board, at),
         declines=read_declines(client, task_id, task, at),
+        missing_receipts=read_missing_receipts(client, task_id, task, at),
     )
 
 
@@ -382,6 +390,8 @@ class Watcher:
         self._ended: set[bytes] = set()
         """The tasks whose endings are proven."""
         self._reader = _PollReader(client) if type(client) is Client else client
+        self.absence = AbsenceAdvice(self._reader)
+        """Says whether the tasks' submitter may switch off."""
         self._diagnoses: dict[bytes, _Diagnosis] = {}
         self._versions: dict[int, tuple[int, bool]] = {}
         """By runtime version: the block at which the workers were read, and whether all supported it."""
@@ -530,6 +540,7 @@ def follow(
         snapshot = watcher.poll([task_id])[task_id]
         if snapshot is None:
             return False
+        yield from watcher.absence.advise(() if snapshot.over else [task_id])
         yield from watcher.advise(task_id, snapshot)
         if snapshot != last_snapshot:
             last_snapshot = snapshot

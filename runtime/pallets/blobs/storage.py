@@ -277,7 +277,7 @@ class PlacementFailed(Record):
 
 @PALLET.event
 class PlacementLost(Record):
-    """Too many signers failed a chunk challenge or left the validator set, so the blobs no longer count as available."""
+    """Too many signers failed a chunk challenge or left the validator set, so the blobs count as unavailable."""
 
     placement: Hash
     """The placement's id."""

@@ -1,0 +1,111 @@
+"""Who keeps a task's data, and whether its submitter may switch off."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+
+from solvent.client import Client
+from solvent.machine.sizes import format_size
+from solvent.ml.submitter.retry import Waiting
+from solvent.runtime.pallets import blobs, system, tasks
+from solvent.runtime.pallets.tasks.storage import EXPIRED, POOLED, PROFILING
+from solvent.runtime.parameters import week_blocks
+from solvent.times import show_duration
+
+STAY_FOR_MODEL = (
+    "Keep this machine and its node on until you have the model: this task began before runtime version 8, so only its "
+    "solver keeps the model."
+)
+
+
+@dataclass(frozen=True)
+class MissingReceipts:
+    """A task's wait for ``keepers``, holders or validators, who must also reserve ``room`` bytes for its model."""
+
+    keepers: str
+    room: int
+
+    def __str__(self) -> str:
+        room = f" and reserve {format_size(self.room)} for its model" if self.room else ""
+        return f"{self.keepers} to store its data{room}; keep this machine on"
+
+
+def places_data(client: Client) -> bool:
+    """Return whether a new task on this network waits until its data are placed."""
+    network = client.read(system.PARAMETERS)
+    if network.blobs.receipts:
+        return True
+    return not network.block.instant_finality and client.read(system.RUNTIME_VERSION) >= tasks.KEEPING_SINCE
+
+
+def needs_placement(client: Client, task_id: bytes, at: bytes | None = None) -> bool:
+    """Return whether a submitted task's data must be placed, as `tasks.needs_placement` does."""
+    network = client.read(system.PARAMETERS)
+    if network.blobs.receipts:
+        return True
+    return not network.block.instant_finality and client.read(tasks.MODELS, task_id, at) is not None
+
+
+def read_missing_receipts(client: Client, task_id: bytes, task: tasks.Task, at: bytes | None) -> MissingReceipts | None:
+    """Return the receipts that a task waits for, or may have lacked if it has expired; otherwise None."""
+    if task.status not in (PROFILING, POOLED, EXPIRED) or not needs_placement(client, task_id, at):
+        return None
+    if _is_placed(client, task_id, at):
+        return None
+    model: tasks.Model | None = client.read(tasks.MODELS, task_id, at)
+    return MissingReceipts(_name_keepers(client), model.size if model else 0)
+
+
+def _is_placed(client: Client, task_id: bytes, at: bytes | None) -> bool:
+    placement: blobs.Placement | None = client.read(blobs.PLACEMENTS, task_id, at)
+    return placement is not None and placement.status == blobs.PLACED
+
+
+def _name_keepers(client: Client) -> str:
+    return "holders" if client.read(system.PARAMETERS).blobs.receipts else "validators"
+
+
+class AbsenceAdvice:
+    """Tells a submitter to stay on, and then that it may switch off; each once. Mutable.
+
+    It says nothing on a chain with one author, whose node has taken the upload.
+    """
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._said: set[str] = set()
+        self._is_done = False
+
+    def advise(self, task_ids: Collection[bytes]) -> Iterator[Waiting]:
+        """Yield what is new about the submitter's open tasks, all of which ``task_ids`` must name."""
+        if self._is_done or not task_ids:
+            return
+        advice, self._is_done = self.describe(task_ids)
+        if advice and advice not in self._said:
+            self._said.add(advice)
+            yield Waiting(advice)
+
+    def describe(self, task_ids: Collection[bytes]) -> tuple[str, bool]:
+        """Return a sentence on whether the submitter of these tasks may switch off, and whether it is the last."""
+        client = self._client
+        network = client.read(system.PARAMETERS)
+        if network.block.instant_finality:
+            return "", True
+        if any(client.read(tasks.MODELS, task_id) is None for task_id in task_ids):
+            return STAY_FOR_MODEL, True
+        # A fork could undo receipts that are not final.
+        is_stored = all(_is_placed(client, task_id, None) for task_id in task_ids) and all(
+            _is_placed(client, task_id, client.finalized_hash()) for task_id in task_ids
+        )
+        if not is_stored:
+            return (
+                f"Keep this machine and its node on until {_name_keepers(client)} have stored the data. "
+                "They need free space for it, and for the model."
+            ), False
+        is_hosted = not network.blobs.receipts and any(client.read(tasks.LOCATIONS, task_id) for task_id in task_ids)
+        kept = show_duration(week_blocks(network) * network.block.slot_milliseconds / 1000)
+        return (
+            f"You may switch off now{', if your URLs stay online' if is_hosted else ''}: the network has the data, and "
+            f"keeps the model for {kept} after the task settles. A run's later tasks start only once you resume it."
+        ), True
