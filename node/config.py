@@ -39,6 +39,8 @@ RPC_PORT = 9944
 DEVELOPMENT_WINDOW = 16 * DEFAULT_WINDOW
 """Blocks whose state can still be read: a busy development chain makes many blocks a second."""
 BLOB_CAPACITY = 20 * 1024**3
+KEEPER_BLOB_CAPACITY = 64 * 1024**3
+"""The default of validators and holders. The largest task needs 48 GiB: its data, its model and a demanded state."""
 FAUCET_AMOUNT = 11_000 * TOKEN
 """A verifier's default bond, which is the largest, and a tenth for fees."""
 FAUCET_GRANTS = 5

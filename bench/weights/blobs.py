@@ -67,6 +67,7 @@ def availability(world: World) -> Iterator[Case]:
     placing = call(fat.SUBMITTER, tasks.PlaceData(waiting[0], 10**9))
     world.write(lambda state: put_holders(state, HOLDERS))
     yield Case("tasks.place_data", placing)
+    yield Case("tasks.place_unhosted", call(fat.SUBMITTER, tasks.PlaceUnhosted(waiting[0], 10**9, ())))
     registering = call(fat.CHALLENGER, blobs.RegisterHolder(fat.BOND + 1))
     yield Case("blobs.register_holder", registering)
     world.write(lambda state: put_holders(state, HOLDERS + 1))

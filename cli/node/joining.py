@@ -13,7 +13,7 @@ from solvent.cli.node.serving import Serving, serving_options
 from solvent.cli.node.syncing import Syncing, syncing_options
 from solvent.cli.node.validating import Validating, validating_options
 from solvent.cli.options import SizeType, gather, option_with_default
-from solvent.node.config import RELAY_BANDWIDTH
+from solvent.node.config import KEEPER_BLOB_CAPACITY, RELAY_BANDWIDTH
 from solvent.node.networks import NetworkConfig
 from solvent.p2p.addresses import parse_public_address
 from solvent.p2p.interface import AddressInvalid, Limits
@@ -51,7 +51,10 @@ class Joining:
     def configure(self, folder: Path, genesis: dict[str, Any]) -> NetworkConfig:
         """Build the configuration of a node with its data in ``folder``. Only full nodes index by default."""
         keys = self.validating.open_keys(folder)
-        config = self.serving.configure(folder, genesis, index=keys is None)
+        serving = self.serving
+        if serving.is_capacity_default and (keys is not None or serving.holder):
+            serving = replace(serving, blob_capacity=KEEPER_BLOB_CAPACITY)
+        config = serving.configure(folder, genesis, index=keys is None)
         config = replace(config, faucet_url=self.invitation.url if self.invitation else "")
         return NetworkConfig(
             replace(config, state_window=self.syncing.state_window, block_window=self.syncing.block_window),

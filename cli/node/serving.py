@@ -165,8 +165,8 @@ _OPTIONS = combine(
         "--blob-capacity",
         "20GiB",
         SizeType(),
-        "Use at most this much space for blobs, on disk or in --blob-store. Without this option, open tasks of a "
-        "development chain may use the free disk.",
+        "Use at most this much space for blobs, on disk or in --blob-store. Without this option, a validator or "
+        "holder may use 64GiB, and open tasks of a development chain the free disk.",
     ),
     click.option(
         "--blob-store",

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from solvent.cli.processes import Child, ChildProcesses
 from solvent.client import Client
+from solvent.ml.submitter.tasks.keepers import needs_placement
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.errors import SolventError
@@ -55,7 +56,10 @@ def submit(client: Client, salt: int) -> bytes:
     submission = tasks.Submit(encode(tiny.spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
     outcome = client.submit_and_wait(SUBMITTER, "tasks", submission)
     assert outcome.ok, outcome.error
-    return compute_task_id(tiny.spec)
+    task_id = compute_task_id(tiny.spec)
+    if needs_placement(client, task_id):
+        assert client.submit_and_wait(SUBMITTER, "tasks", tasks.PlaceData(task_id, len(tiny.data_blob))).ok
+    return task_id
 
 
 def final_task(client: Client, name: bytes) -> Task | None:

@@ -48,11 +48,12 @@ from solvent.runtime.executive import (
 )
 from solvent.runtime.genesis import build_genesis, parse_genesis
 from solvent.runtime.pallet import Context, Pallet
-from solvent.runtime.pallets import balances, disputes, proofs, system, tasks
+from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, tasks
 from solvent.runtime.state import Map, State
 from tests.support.untouched import assert_only_fee_and_nonce_changed
 
 R = TypeVar("R", bound=Record)
+VALIDATORS = ("//Alice", "//Bob", "//Charlie", "//Dave")
 GENESIS_FILE = Path(__file__).resolve().parent.parent.parent / "genesis.json"
 
 
@@ -79,6 +80,10 @@ class TestChain:
     places_models = False
     """Whether a proof waits for its model's placement. Nobody has the tensors of made-up roots, so by default the
     submitter releases the model in the block of a proof that `author` signs."""
+
+    places_data = False
+    """Whether a test places its tasks' data itself. By default, where validators keep data, the submitter does so in
+    the block of a submission that `author` signs, and they sign at once."""
 
     def __init__(
         self, balances: dict[str, int] | None = None, parameters: dict[str, dict[str, Any]] | None = None
@@ -185,9 +190,26 @@ class TestChain:
             nonces[suri] = used + 1
             apply_extrinsic(ctx, self.sign(suri, args, nonce=used))
         assert ctx.programs == checked, "a call had a program checked that its `load` does not count"
+        if not self.places_data:
+            self.store_data(ctx)
         if not self.places_models:
             self.release_models(ctx, [extrinsic[1] for extrinsic in extrinsics if isinstance(extrinsic, tuple)])
         return list(self.finish_block(ctx)[first : first + len(extrinsics)])
+
+    def store_data(self, ctx: Context) -> None:
+        """Add the placements, and the validators' receipts, for the tasks that were submitted in this block."""
+        state = ctx.state
+        if blobs.is_on(state) or not blobs.places_data(state):
+            return
+        keys = {account(f"{suri}//session"): f"{suri}//session" for suri in VALIDATORS}
+        for event in [registry.decode_event(event) for event in ctx.events]:
+            if isinstance(event, tasks.Submitted):
+                self._add_call(ctx, self._suris[event.submitter], tasks.PlaceData(event.task, 1))
+                for member in blobs.asked_validators(state, event.task):
+                    self._add_call(ctx, keys[member.key], blobs.SignReceipt(event.task))
+
+    def _add_call(self, ctx: Context, suri: str, args: Record) -> None:
+        apply_extrinsic(ctx, self.sign(suri, args, nonce=system.nonce(ctx.state, account(suri))))
 
     def release_models(self, ctx: Context, calls: list[Record]) -> None:
         """Add the submitters' releases for the proofs that ``calls`` have registered in this block."""

@@ -41,7 +41,7 @@ class InProcessMarket(Market, Generic[C]):
     def pass_block(self) -> None:
         self.chain.skip(1)
 
-    def _sign_for_models(self) -> bool:
+    def _sign_receipts(self) -> bool:
         due = list(list_due_receipts(self.chain))
         for secret_key, receipt in due:
             self.chain.submit(secret_key, "blobs", receipt)

@@ -192,11 +192,11 @@ class Market(Books):
     def _round(self, last: int) -> None:
         """Give everybody a turn. Where nobody has anything to do, time passes, but not beyond height ``last``."""
         busy = [self._turn(worker) for worker in list(self.workers.values())]
-        if not self._sign_for_models() and not any(busy):
+        if not self._sign_receipts() and not any(busy):
             self.pass_block()
 
-    def _sign_for_models(self) -> bool:
-        """Let the validators' nodes sign for the models that have arrived, and return whether that made a block."""
+    def _sign_receipts(self) -> bool:
+        """Let the validators sign for the data and models that have arrived, and return whether that made a block."""
         return False
 
     def _turn(self, worker: Worker) -> bool:

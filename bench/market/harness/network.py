@@ -145,7 +145,7 @@ class NetworkMarket(SimulatedWorld, Market):
             self.run_until(self.now + TICK)
             self._watch()
 
-    def _sign_for_models(self) -> bool:
+    def _sign_receipts(self) -> bool:
         connection = NodeConnection(self, self.machines[0])
         for secret_key, receipt in list_due_receipts(connection):
             with suppress(SubmissionRefused):  # it is in the pool already

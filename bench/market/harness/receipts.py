@@ -1,4 +1,4 @@
-"""Validators' receipts for models, on the back ends whose nodes have no blob store of their own."""
+"""Validators' receipts for data and models, on the back ends whose nodes have no blob store of their own."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from solvent.bench.market.harness.accounts import secret_key_of
 from solvent.bench.market.harness.connection import Connection
 from solvent.bench.market.harness.rules import VALIDATORS
 from solvent.runtime.crypto import public_key
-from solvent.runtime.pallets import blobs, tasks
+from solvent.runtime.pallets import blobs
 
 SIMULATED_VALIDATORS = 8
 
@@ -24,15 +24,15 @@ def _list_session_secrets() -> dict[bytes, bytes]:
 
 
 def list_due_receipts(connection: Connection) -> Iterator[tuple[bytes, blobs.SignReceipt]]:
-    """Yield (session secret, receipt) for each validator that is asked for an awaited model whose blobs are served."""
+    """Yield (session secret, receipt) for each validator that is asked for data or a model whose blobs are served."""
     state = connection.state
-    for _, kept in list(tasks.KEPT_MODELS.items(state)):
-        placement = blobs.PLACEMENTS.get(state, kept.placement) if kept.status == tasks.ModelStatus.AWAITED else None
-        if placement is None or not all(
-            connection.is_served(item.root) for item in blobs.ITEMS.get(state, kept.placement) or ()
-        ):
+    for placement_id in list(blobs.KEEPING.keys(state)):
+        placement = blobs.PLACEMENTS.get(state, placement_id)
+        if placement is None or placement.status != blobs.PlacementStatus.PLACING:
             continue
-        for validator in blobs.asked_validators(state, kept.placement):
+        if not all(connection.is_served(item.root) for item in blobs.ITEMS.get(state, placement_id) or ()):
+            continue
+        for validator in blobs.asked_validators(state, placement_id):
             secret = _list_session_secrets().get(validator.key)
             if secret is not None and blobs.Seat(validator.account, False) in placement.seats:
-                yield secret, blobs.SignReceipt(kept.placement)
+                yield secret, blobs.SignReceipt(placement_id)

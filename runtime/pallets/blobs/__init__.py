@@ -50,9 +50,9 @@ any           (deleted)  `release`, which pays the seats that signed unless the 
 from solvent.runtime.pallets.blobs.challenges import ChallengeChunk, PostChunk, challenge_reason
 from solvent.runtime.pallets.blobs.holders import LeaveHolder, RegisterHolder
 from solvent.runtime.pallets.blobs.placements import (
-    ON_DECIDED, SignReceipt, charge_defaulter, compute_pot, compute_time, fits_placement, is_on, open_model,
-    open_placement, open_state, places_data, pot_for, release, release_all, require_holders, require_size, status,
-    transfer_time, weigh_holders,
+    ON_DECIDED, SignReceipt, charge_defaulter, compute_pot, compute_time, fits_placement, is_on, keep_as_model,
+    open_model, open_placement, open_state, places_data, pot_for, release, release_all, require_holders, require_size,
+    status, transfer_time, weigh_holders,
 )
 from solvent.runtime.pallets.blobs.storage import (
     CHALLENGES, COMMITTEES, FAILED, FALLBACKS, HOLDER_REASON, HOLDERS, ITEMS, LOST, PALLET, PLACED, PLACEMENTS, ROSTER,

@@ -187,6 +187,14 @@ def open_model(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...],
     _seat_committee(ctx, name, replace(placement, committees=1), committee)
 
 
+def keep_as_model(ctx: Context, name: bytes, task_id: bytes) -> None:
+    """Let a delivered state last as a task's model, as if `open_model` had placed it."""
+    KEEPING.put(ctx.state, name, Keeping(room=0, within=task_id))
+    placement = PLACEMENTS.get(ctx.state, name)
+    if placement is not None and _is_renewed(ctx.state, name):
+        _renew(ctx, name, placement)
+
+
 def _open(ctx: Context, placement_id: bytes, payer: bytes, items: tuple[Item, ...]) -> Placement:
     """Store a new placement's blobs, and return its record, which the caller stores."""
     config = parameters(ctx.state)

@@ -232,6 +232,7 @@ def adopt_placement(ctx: Context, key: DemandKey, placement: bytes) -> None:
     if kept is None or kept.status != KEPT or key != _final_key(key.task, tasks.require_task(ctx.state, key.task)):
         return
     KEPT_MODELS.put(ctx.state, key.task, replace(kept, placement=placement, keepers=list_keepers(ctx.state, kept)))
+    blobs.keep_as_model(ctx, placement, key.task)
     blobs.release_all(ctx, (kept.placement,))
     others = tuple(other for other in PLACED_STATES.get(ctx.state, key.task) or () if other != placement)
     PLACED_STATES.put(ctx.state, key.task, others)

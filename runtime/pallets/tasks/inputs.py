@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from solvent.runtime.pallets.tasks.models import MODELS
-
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import blobs
-from solvent.runtime.pallets.tasks.storage import POOLED, PROFILING, TASKS, TURNS, Turn
+from solvent.runtime.pallets import blobs, system
+from solvent.runtime.pallets.tasks.accounting import pay
+from solvent.runtime.pallets.tasks.models import MODELS
+from solvent.runtime.pallets.tasks.storage import POOLED, PROFILING, TASKS, TURNS, PaymentRole, Task, Turn
+from solvent.runtime.parameters import week_blocks
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -23,6 +24,26 @@ def needs_placement(state: State, task_id: bytes) -> bool:
 def has_data(state: State, task_id: bytes) -> bool:
     """Return whether a task's data are placed and room for its model is reserved, or the task needs neither."""
     return not needs_placement(state, task_id) or blobs.status(state, task_id) == blobs.PLACED
+
+
+def pay_for_room(ctx: Context, task_id: bytes, task: Task) -> Task:
+    """Pay those who have kept room for a model that never came: the model's fee for a week, or a part for less.
+
+    Otherwise tasks that nobody can take would fill every store for their listing fees.
+    """
+    model = MODELS.get(ctx.state, task_id)
+    placement = blobs.PLACEMENTS.get(ctx.state, task_id)
+    if model is None or placement is None or placement.status != blobs.PLACED:
+        return task
+    network = system.parameters(ctx.state)
+    week = week_blocks(network)
+    fee = model.fee * min(max(ctx.number - placement.since, 0), week) // week
+    signers = [seat.holder for seat in placement.seats if seat.signed]
+    share = fee // max(len(signers), blobs.COMMITTEES * network.blobs.committee)
+    for signer in signers if share else ():
+        ctx.consume(CALLS["balances.transfer"])
+        task = pay(ctx, task, signer, PaymentRole.STORAGE, min(share, task.escrow))
+    return task
 
 
 def _wake_task(ctx: Context, placement_id: bytes) -> None:

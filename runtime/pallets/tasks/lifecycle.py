@@ -19,6 +19,7 @@ from solvent.runtime.pallets.tasks.accounting import (
     pot_budget,
 )
 from solvent.runtime.pallets.tasks.duties import Duty
+from solvent.runtime.pallets.tasks.inputs import pay_for_room
 from solvent.runtime.pallets.tasks.models import pay_keepers
 from solvent.runtime.pallets.tasks.pricing import carried_bytes, data_blocks
 from solvent.runtime.pallets.tasks.spec import compute_task_id
@@ -191,6 +192,8 @@ def finish(ctx: Context, task: Task, status: str) -> tuple[Task, int]:
     if status in (CANCELLED, EXPIRED) or failed_before_proof:
         # Every node has run this task's draws, so filling the queues must not be free.
         task = pay(ctx, task, treasury.ACCOUNT, PaymentRole.LISTING, min(task.estimate.listing_fee, task.escrow))
+    if status in (CANCELLED, EXPIRED):
+        task = pay_for_room(ctx, task_id, task)
     blobs.release(ctx, task_id)
     for stored in (DRAWABLE, LOCATIONS, STARTS):
         stored.delete(ctx.state, task_id)

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from solvent.runtime.pallets.tasks.models import MODELS
-
 from solvent.runtime.codec import U32, U63, AccountId, Hash, Record
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups
 from solvent.runtime.pallets.tasks.calls import start_items
 from solvent.runtime.pallets.tasks.lifecycle import require_status, require_task
+from solvent.runtime.pallets.tasks.models import MODELS
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.pallets.tasks.storage import (

@@ -6,8 +6,9 @@ from typing import Any
 
 import pytest
 
-from solvent.runtime.pallets import balances, blobs, tasks
-from solvent.runtime.pallets.blobs.storage import POOL, CommitteeDrawn, Placed, PlacementFailed
+from solvent.runtime.commitments import state_tree
+from solvent.runtime.pallets import balances, blobs, disputes, proofs, tasks
+from solvent.runtime.pallets.blobs.storage import POOL, CommitteeDrawn, Placed
 from tests.runtime.market.market import SUBMITTER, Market, submission
 from tests.runtime.pallets.blobs.holder_market import BOND, DATA, HOLDERS, LOCK, HolderMarket
 from tests.support.chain import account
@@ -57,20 +58,26 @@ def test_a_second_committee_is_drawn_from_other_holders_and_receipts_add_up() ->
     assert market.placement.status == "placed"
 
 
-def test_unavailable_data_cancel_the_task_and_refund_the_escrow_less_the_listing_fee(
-    market: HolderMarket,
-) -> None:
-    before = market.owned(SUBMITTER)
+def test_data_that_two_committees_did_not_get_go_to_the_validators_and_the_task_goes_on(market: HolderMarket) -> None:
     market.to_asked()
     market.confirm(*market.asked[:2])
-    for _ in range(40):
-        if market.record.status == "cancelled":
-            break
-        market.skip(1)
-    fees = before - market.owned(SUBMITTER) - market.record.estimate.listing_fee
-    assert 0 < fees < 10**8, "two extrinsics"
+    market.skip(40)
+    assert (market.record.status, market.placement.status) == ("pooled", "placing")
     assert all((market.holder(suri).seats, market.holder(suri).bond) == (0, BOND) for suri in market.holders)
-    assert blobs.PLACEMENTS.get(market.state, market.task) is None
+    market.confirm("//Alice")
+    market.until("assigned", blocks=3)
+
+
+def test_a_model_goes_to_the_holders_that_reserved_room_for_it(market: HolderMarket) -> None:
+    market.places_models = True
+    market.to_placed().to_training()
+    tensor = bytes([5]) * 32
+    checkpoints = (*market.checkpoints()[:-1], state_tree([("w", "f32", (4,), tensor)]).root)
+    market.submit(market.solver, proofs.RegisterProof(market.task, checkpoints, (), bytes(32)))
+    market.submit(market.solver, disputes.PlaceState(market.task, len(checkpoints), (tensor,)))
+    [drawn] = market.events(CommitteeDrawn)
+    assert drawn.committee == tuple(map(account, market.signed))
+    assert blobs.KEEPING.get(market.state, drawn.placement) == blobs.Keeping(room=0, within=market.task)
 
 
 def test_holders_are_paid_when_the_task_is_over_and_the_rest_of_the_deposit_is_refunded(market: HolderMarket) -> None:
@@ -200,15 +207,6 @@ def test_another_beacon_draws_another_committee() -> None:
         drawn.append(frozenset(market.to_asked().asked))
         assert len(drawn[-1]) == 3
     assert len(set(drawn)) > 1
-
-
-def test_every_stage_of_a_placement_emits_an_event(market: HolderMarket) -> None:
-    market.to_asked()
-    [drawn] = market.events(CommitteeDrawn)
-    assert len(drawn.committee) == 5
-    while market.record.status == "pooled" and not market.events(PlacementFailed):
-        market.skip(1)
-    assert market.events(PlacementFailed)[0].receipts == 0
 
 
 def test_a_holder_without_a_seat_is_evicted_for_a_larger_bond() -> None:
