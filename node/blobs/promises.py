@@ -37,6 +37,7 @@ class Promises:
         """Placement -> the clock height since which it has had space."""
         self._stalled_at: dict[bytes, int] = {}
         """Placement -> the clock height at which its blobs were last refused, or had taken too long."""
+        self._refused_at: dict[bytes, int] = {}
         self._warned: set[bytes] = set()
 
     def update(self, state: State, signed: Collection[bytes], unsigned: Mapping[bytes, Placement]) -> None:
@@ -45,6 +46,7 @@ class Promises:
         self._signing &= unsigned.keys()
         self._warned &= unsigned.keys()
         self._stalled_at = {key: height for key, height in self._stalled_at.items() if key in unsigned}
+        self._refused_at = {key: height for key, height in self._refused_at.items() if key in unsigned}
         terms = {key: _get_terms(state, key) for key in (*signed, *self._signing)}
         filled = {keeping.within for keeping in terms.values()}
         self.rooms = {key: keeping.room for key, keeping in terms.items() if keeping.room and key not in filled}
@@ -99,15 +101,15 @@ class Promises:
 
     def note_refusal(self, state: State, placement_id: bytes) -> None:
         """Note that peers did not serve a blob of a placement."""
-        self._stalled_at[placement_id] = system.CLOCK.get(state)
+        self._stalled_at[placement_id] = self._refused_at[placement_id] = system.CLOCK.get(state)
 
     def is_paused(self, state: State, placement_id: bytes) -> bool:
         """Return whether a task's data were refused too recently to ask again. Its submitter may be away for days."""
-        if placement_id not in self._stalled_at or not blobs.is_data(state, placement_id):
+        if placement_id not in self._refused_at or not blobs.is_data(state, placement_id):
             return False
         clock = system.CLOCK.get(state)
         pause = min((clock - self._unsigned[placement_id].since) // 16, MAX_PAUSE_BLOCKS)
-        return clock - self._stalled_at[placement_id] < pause
+        return clock - self._refused_at[placement_id] < pause
 
     def _warn(self, placement_id: bytes, needed: int, space: int) -> None:
         if placement_id not in self._warned:

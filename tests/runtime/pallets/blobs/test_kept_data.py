@@ -21,7 +21,7 @@ from tests.runtime.pallets.staking.network import STAKES, Network
 from tests.support.chain import TestChain, account
 
 TASK = tasks.compute_task_id(SPEC)
-TERMS = TaskTerms(fee=TOKEN)
+TERMS = TaskTerms()
 
 
 class KeepingNetwork(Network):
@@ -124,7 +124,7 @@ def test_a_gibibyte_of_data_costs_at_most_twelve_tokens() -> None:
 
 @pytest.mark.parametrize("preset", ["testnet", "mainnet"])
 def test_a_submitter_that_is_off_after_its_submission_loses_nothing(preset: str) -> None:
-    with playing(preset) as market:
+    with playing(preset, market={"pool_blocks": 1000}) as market:
         task = market.submit(preset_markets.SUBMITTER, TERMS)
         market.set_offline(preset_markets.SUBMITTER)
         market.play(lambda: False, 600)

@@ -181,7 +181,7 @@ def test_holders_that_sign_blindly_do_not_lower_the_weight_of_the_others() -> No
 
 def test_blobs_that_nobody_got_cost_no_holder_anything() -> None:
     keeping = HolderMarket(solvers=0).to_asked()
-    while keeping.placement.status != "failed":
+    while not blobs.asked_validators(keeping.state, keeping.task):
         keeping.skip(1)
     assert all(weight(keeping, one) == keeping.holder(one).bond == BOND for one in keeping.holders)
 
