@@ -32,7 +32,11 @@ class KeepingNetwork(Network):
     def __init__(self, **blob_parameters: Any) -> None:
         self.stakes, self.skip_slots, self.lag = STAKES, 0, 1
         consensus = {"epoch_slots": 4, "era_sessions": 2, "maximum_validators": 3}
-        parameters = {"market": SHORT | {"pool_blocks": 100}, "consensus": consensus, "blobs": {"placement_blocks": 2, **blob_parameters}}
+        parameters = {
+            "market": SHORT | {"pool_blocks": 100},
+            "consensus": consensus,
+            "blobs": {"placement_blocks": 2, **blob_parameters},
+        }
         TestChain.__init__(self, dict.fromkeys(PEOPLE, 10_000 * TOKEN), parameters)
         self.submit(SUBMITTER, submission())
 
