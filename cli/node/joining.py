@@ -48,12 +48,16 @@ class Joining:
             or f"/{'ip6' if self.serving.ipv6 else 'ip4'}/{self.serving.interface(True)}/tcp/{self.port}"
         )
 
+    @property
+    def blob_capacity(self) -> int:
+        """The most bytes of blobs. A validator's or holder's default is larger, since it keeps those of others."""
+        is_keeper = self.validating.validator or self.validating.known or self.serving.holder
+        return KEEPER_BLOB_CAPACITY if is_keeper and self.serving.is_capacity_default else self.serving.blob_capacity
+
     def configure(self, folder: Path, genesis: dict[str, Any]) -> NetworkConfig:
         """Build the configuration of a node with its data in ``folder``. Only full nodes index by default."""
         keys = self.validating.open_keys(folder)
-        serving = self.serving
-        if serving.is_capacity_default and (keys is not None or serving.holder):
-            serving = replace(serving, blob_capacity=KEEPER_BLOB_CAPACITY)
+        serving = replace(self.serving, blob_capacity=self.blob_capacity)
         config = serving.configure(folder, genesis, index=keys is None)
         config = replace(config, faucet_url=self.invitation.url if self.invitation else "")
         return NetworkConfig(

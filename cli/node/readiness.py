@@ -17,7 +17,7 @@ from solvent.cli.node.joining import Joining
 from solvent.cli.node.syncing import Syncing
 from solvent.client import Client, ClientError
 from solvent.machine.sizes import measure_size
-from solvent.node.config import BLOB_CAPACITY, local_url
+from solvent.node.config import BLOB_CAPACITY, KEEPER_BLOB_CAPACITY, local_url
 from solvent.node.network_probe import ProbeResult, probe_network
 from solvent.node.networks import compute_genesis_hash, load_peers, read_bootnodes
 from solvent.node.stall import FOREIGN_BOOTNODE_ADVICE, NO_RESERVED_NODES_ADVICE
@@ -50,7 +50,7 @@ def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Itera
     slots = SlotClock(system.parameters(state).block.slot_milliseconds)
     running = _find_running(local_url(joining.serving.rpc_interface, joining.serving.rpc_port), hash_)
     yield _check_keys(joining, folder, running)
-    blobs = joining.serving.blob_cache if joining.serving.bucket else joining.serving.blob_capacity
+    blobs = joining.serving.blob_cache if joining.serving.bucket else joining.blob_capacity
     # A new node also downloads the past. Without a start time in the genesis file, its length is unknown.
     past_seconds = 0.0 if has_database(folder) else max(time.time() - genesis.get("launched", time.time()), 0.0)
     blocks = int((past_seconds + YEAR_SECONDS) * 1000 / slots.slot_milliseconds)
@@ -149,7 +149,8 @@ def _check_disk(folder: Path, blobs: int, chain: int) -> Check:
     if free < chain + new_blobs:
         remedies.append(f"limit blob storage with --blob-capacity {(free + stored_blobs - chain) // gib}GiB")
     advice = ", and ".join(remedies)
-    if fits_for_now or blobs == BLOB_CAPACITY:  # nobody asked for the default capacity, and few nodes ever use it
+    # Nobody asked for a default capacity, and few nodes ever use it.
+    if fits_for_now or blobs in (BLOB_CAPACITY, KEEPER_BLOB_CAPACITY):
         return Check("disk", f"{summary}; to be safe, {advice}", is_known=False)
     return Check("disk", summary, advice)
 

@@ -23,7 +23,7 @@ from solvent.ml.submitter.accounting.task_names import require_public_name
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.launch.cost_cap import choose_limit, create_within_budget, fit_quote
 from solvent.ml.submitter.run import SINGLE, Run
-from solvent.ml.submitter.tasks.keepers import AbsenceAdvice
+from solvent.ml.submitter.tasks.keepers import advise_on_absence
 from solvent.ml.submitter.tasks.placed_models import describe_keeping
 from solvent.ml.submitter.tasks.private_tasks import explain_allowlist_shortage, resolve_allowlist
 from solvent.ml.submitter.tasks.task_files import tasks_folder
@@ -81,8 +81,7 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
             keeping = describe_keeping(client, task_id)
             if not as_json:
                 say(f"Submitted task 0x{task_id.hex()}")
-            if not as_json and not options["wait"] and (advice := AbsenceAdvice(client).describe([task_id])[0]):
-                say(advice)
+            advice = advise_on_absence(client, [task_id])
             if options["wait"]:
                 display = Display(sys.stderr if as_json else None)
                 for event in run:
@@ -93,7 +92,11 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
     elif options["wait"]:
         say(f"Write its model to a file: solvent task result {quote(run.name)}")
     else:
+        if advice.text:
+            say(advice.text)
         say(f"Follow it: solvent task watch {quote(run.name)}")
+        if not advice.is_last:
+            say("That command says when you may switch off.")
         if keeping:
             say(keeping)
             return

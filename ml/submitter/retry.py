@@ -36,7 +36,7 @@ POOL_FULL = 1016
 
 @dataclass(frozen=True)
 class Waiting:
-    """A temporary problem, such as a rate limit, delays the run. It is retried."""
+    """A notice while the run waits: a temporary problem that is retried, or whether its submitter may switch off."""
 
     reason: str
 

@@ -71,6 +71,7 @@ from solvent.ml.submitter.pricing.proxy_fees import read_spendable
 from solvent.ml.submitter.pricing.task_terms import covers_proxies, with_price_limit
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
+from solvent.ml.submitter.tasks.keepers import advise_on_absence
 from solvent.ml.submitter.tasks.results import PROVEN, Trained, describe_divergence
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import is_url, keep_bundle, kept_bundle, open_compiled
@@ -147,7 +148,8 @@ def submit(  # noqa: PLR0913 - what to train, and how to pay for it
     log_warnings(run.quote.guarantees)
 
     run.start(limit)
-    run.submit_round()
+    if advice := advise_on_absence(client, run.submit_round()).text:
+        log(advice)
     return run
 
 

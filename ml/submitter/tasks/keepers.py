@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from solvent.client import Client
 from solvent.machine.sizes import format_size
@@ -14,8 +15,8 @@ from solvent.runtime.parameters import week_blocks
 from solvent.times import show_duration
 
 STAY_FOR_MODEL = (
-    "Keep this machine and its node on until you have the model: this task began before runtime version 8, so only its "
-    "solver keeps the model."
+    "Keep this machine and its node on until you have the model: this task was submitted before runtime version 8, so "
+    "nobody has to keep the model after the payment."
 )
 
 
@@ -66,46 +67,66 @@ def _name_keepers(client: Client) -> str:
     return "holders" if client.read(system.PARAMETERS).blobs.receipts else "validators"
 
 
-class AbsenceAdvice:
-    """Tells a submitter to stay on, and then that it may switch off; each once. Mutable.
+class Advice(NamedTuple):
+    """A sentence on whether a submitter may switch off. It ``is_last`` if it holds until the tasks end."""
 
-    It says nothing on a chain with one author, whose node has taken the upload.
+    text: str
+    is_last: bool
+
+
+def advise_on_absence(client: Client, task_ids: Collection[bytes]) -> Advice:
+    """Say whether the submitter of these open tasks may switch off.
+
+    The text is empty on a chain with one author, whose node has taken the upload.
     """
+    network = client.read(system.PARAMETERS)
+    if network.block.instant_finality:
+        return Advice("", is_last=True)
+    if any(client.read(tasks.MODELS, task_id) is None for task_id in task_ids):
+        return Advice(STAY_FOR_MODEL, is_last=True)
+    # A fork could undo receipts that are not final.
+    is_stored = all(_is_placed(client, task_id, None) for task_id in task_ids) and all(
+        _is_placed(client, task_id, client.finalized_hash()) for task_id in task_ids
+    )
+    if not is_stored:
+        return Advice(
+            f"Keep this machine and its node on until {_name_keepers(client)} have stored the data. "
+            "They need free space for it, and for the model.",
+            is_last=False,
+        )
+    if network.blobs.receipts or not any(_has_urls(client, task_id) for task_id in task_ids):
+        data = "the network has the data"
+    else:
+        data = "the network has the data that no hub or URL of yours serves"
+    kept = show_duration(week_blocks(network) * network.block.slot_milliseconds / 1000)
+    return Advice(
+        f"You may switch off now: {data}, and keeps the model for {kept} after the task settles. If the run has more "
+        "tasks, they wait until you resume it.",
+        is_last=True,
+    )
+
+
+def _has_urls(client: Client, task_id: bytes) -> bool:
+    options: tasks.Options | None = client.read(tasks.OPTIONS, task_id)
+    return bool(client.read(tasks.LOCATIONS, task_id) or (options is not None and options.base_url))
+
+
+class AbsenceAdvice:
+    """Reports each change of `advise_on_absence`, which begins again with every new task. Mutable."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
-        self._said: set[str] = set()
-        self._is_done = False
+        self._said = ""
+        self._concluded: set[bytes] = set()
+        """The tasks of which the last word has been said."""
 
     def advise(self, task_ids: Collection[bytes]) -> Iterator[Waiting]:
         """Yield what is new about the submitter's open tasks, all of which ``task_ids`` must name."""
-        if self._is_done or not task_ids:
+        if self._concluded.issuperset(task_ids):
             return
-        advice, self._is_done = self.describe(task_ids)
-        if advice and advice not in self._said:
-            self._said.add(advice)
-            yield Waiting(advice)
-
-    def describe(self, task_ids: Collection[bytes]) -> tuple[str, bool]:
-        """Return a sentence on whether the submitter of these tasks may switch off, and whether it is the last."""
-        client = self._client
-        network = client.read(system.PARAMETERS)
-        if network.block.instant_finality:
-            return "", True
-        if any(client.read(tasks.MODELS, task_id) is None for task_id in task_ids):
-            return STAY_FOR_MODEL, True
-        # A fork could undo receipts that are not final.
-        is_stored = all(_is_placed(client, task_id, None) for task_id in task_ids) and all(
-            _is_placed(client, task_id, client.finalized_hash()) for task_id in task_ids
-        )
-        if not is_stored:
-            return (
-                f"Keep this machine and its node on until {_name_keepers(client)} have stored the data. "
-                "They need free space for it, and for the model."
-            ), False
-        is_hosted = not network.blobs.receipts and any(client.read(tasks.LOCATIONS, task_id) for task_id in task_ids)
-        kept = show_duration(week_blocks(network) * network.block.slot_milliseconds / 1000)
-        return (
-            f"You may switch off now{', if your URLs stay online' if is_hosted else ''}: the network has the data, and "
-            f"keeps the model for {kept} after the task settles. A run's later tasks start only once you resume it."
-        ), True
+        advice = advise_on_absence(self._client, task_ids)
+        if advice.is_last:
+            self._concluded.update(task_ids)
+        if advice.text != self._said:
+            self._said = advice.text
+            yield Waiting(advice.text)

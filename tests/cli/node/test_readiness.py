@@ -183,3 +183,10 @@ def test_a_node_is_one_validator() -> None:
     done = CliRunner().invoke(command, ["--chain", "local", "--alice", "--bob"])
     assert done.exit_code == 2
     assert "not Alice and Bob" in done.output
+
+
+def test_a_validators_disk_is_checked_for_its_larger_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=30 * 2**30))
+    disk = run_check("--base-path", str(tmp_path), "--alice")[1]["disk"]
+    assert disk.startswith("?")
+    assert "64 GiB of blobs" in " ".join(disk.split())
