@@ -59,7 +59,7 @@ A jackpot is a multiple of that price.
 In a [full audit](../design/incentives.md#full-audits), it covers only a sample of them.
 - A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
 Its *noise profile* measures its rounding noise before training.
-- A *placement* is a set of a task's files that paid *holders* store. \
+- A *placement* is a set of a task's files that paid *holders* or the validators store. \
 A *demand* is a request on the chain that a solver make a checkpoint available.
 - The *treasury* is the chain's own account. A *referendum* is a vote of the token holders, \
 and the *council* is a group that they elect.
@@ -201,7 +201,7 @@ ROWS = (
     Row("disputes.clock_blocks", "*the week*: how long a worker with a stake may be away"),
     Row("disputes.bond", "smallest bond of a dispute", SOLV),
     Row("blobs.committee", "most holders that are asked to store a placement", NUMBER),
-    Row("blobs.receipts", "holders that must confirm a placement; with 0, a task's data is not placed", NUMBER),
+    Row("blobs.receipts", "holders that must confirm a placement; with 0, validators store it", NUMBER),
     Row("blobs.price", "a holder's pay per MiB", SOLV),
     Row("blobs.maximum_bytes", "largest placement", show_in("GiB", 1 << 30)),
     Row("blobs.maximum_items", "most tensors in a placement", NUMBER),
