@@ -14,6 +14,9 @@ x-validator: &validator
   <<: *node
   command: [node, --chain, genesis.json, --base-path, /data, --prometheus-external, --validator, --password-file, password]
 
+x-naming: &naming # private tasks need a genesis that does not come from a node
+  SOLVENT_GENESIS: "${SOLVENT_GENESIS:-@/genesis/genesis.json}"
+
 x-once: &once
   image: ${COMPOSE_PROJECT_NAME}-node
   pull_policy: never
@@ -42,7 +45,7 @@ services:
     command:
       - |
         cd /keys
-        test -e founded && exit
+        test -e founded && exec install -m 644 network/genesis.json /genesis
         rm -rf network
         solvent testnet 4 --out network --fresh-keys \
           --host $$SUBNET.11 --host $$SUBNET.12 --host $$SUBNET.13 --host $$SUBNET.14 --host $$SUBNET.15
@@ -51,10 +54,12 @@ services:
         done
         cp -a network/accounts/faucet.key /nodes/rpc
         for folder in /nodes/*; do cp network/genesis.json $$folder; done
+        install -m 644 network/genesis.json /genesis
         chown -R solvent:solvent /keys /nodes/*
         touch founded
     volumes:
       - founder:/keys
+      - genesis:/genesis
       - validator-1:/nodes/validator-1
       - validator-2:/nodes/validator-2
       - validator-3:/nodes/validator-3
@@ -83,7 +88,8 @@ services:
   solver:
     command: [worker, solver, --from, "@/worker/key", --metrics-port, "9615", --metrics-host, 0.0.0.0, --price, "50", --no-rejoin]
     depends_on: {solver-setup: {condition: service_completed_successfully}}
-    volumes: ["solver-key:/worker:ro"]
+    environment: *naming
+    volumes: ["solver-key:/worker:ro", "genesis:/genesis:ro"]
 
   verifier-setup:
     <<: *setup
@@ -93,7 +99,8 @@ services:
   verifier:
     command: [worker, verifier, --from, "@/worker/key", --metrics-port, "9615", --metrics-host, 0.0.0.0, --url, "http://rpc-2:9944", --no-rejoin]
     depends_on: {verifier-setup: {condition: service_completed_successfully}}
-    volumes: ["verifier-key:/worker:ro"]
+    environment: *naming
+    volumes: ["verifier-key:/worker:ro", "genesis:/genesis:ro"]
 
   whistleblower-setup:
     <<: *setup
@@ -103,13 +110,16 @@ services:
   whistleblower:
     command: [worker, whistleblower, --from, "@/worker/key", --metrics-port, "9615", --metrics-host, 0.0.0.0, --url, "http://rpc-2:9944"]
     depends_on: {whistleblower-setup: {condition: service_completed_successfully}}
-    volumes: ["whistleblower-key:/worker:ro"]
+    environment: *naming
+    volumes: ["whistleblower-key:/worker:ro", "genesis:/genesis:ro"]
 
   cli:
-    volumes: ["founder:/keys:ro"]
+    environment: *naming
+    volumes: ["founder:/keys:ro", "genesis:/genesis:ro"]
 
 volumes:
   founder:
+  genesis:
   solver-key:
   verifier-key:
   whistleblower-key:

@@ -42,7 +42,7 @@ x-worker: &worker
   environment:
     <<: *environment
     SOLVENT_URL: "http://node:9944"
-    SOLVENT_GENESIS: "${SOLVENT_GENESIS:-}"
+    SOLVENT_GENESIS: "${SOLVENT_GENESIS:-${SOLVENT_JOIN}}"
     SOLVENT_CHECKPOINT: "${SOLVENT_CHECKPOINT:-}"
 
 services:
@@ -122,7 +122,7 @@ services:
             solvent purge-chain --base-path $$folder --leave-network --yes
           fi
         done
-        rm -rf /clients/*/solvent/known-networks # or they would refuse private tasks on the new chain
+        rm -rf /clients/*/solvent/known-networks # or they would refuse the new chain
     volumes:
       - node:/nodes/node
       - validator:/nodes/validator

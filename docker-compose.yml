@@ -35,7 +35,7 @@ x-worker: &worker
   environment:
     <<: *environment
     SOLVENT_URL: "http://rpc:9944"
-    SOLVENT_GENESIS: "${SOLVENT_GENESIS:-}"
+    SOLVENT_GENESIS: "${SOLVENT_GENESIS:-0x6eae2a2aedb1314f9d68d2c339672d7c32a99a3acd233e7dce1846dd5b205062}" # that of --chain local
     SOLVENT_CHECKPOINT: "${SOLVENT_CHECKPOINT:-}"
   depends_on: # Compose stops in the reverse order, and a worker needs another block to leave the draw
     validator-1: {condition: service_started}

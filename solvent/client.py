@@ -100,7 +100,8 @@ class Client:
     Given several nodes, the client switches away from one that is down, has no peers or falls behind. It never switches
     to a node of another chain. The new node gets the client's pending extrinsics, unchanged, and its recent blobs.
 
-    :param url: The node's RPC URL: http, https, ws or wss. Several are a list, or separated by commas.
+    :param url: The node's RPC URL: http, https, ws or wss. Several are a list, or separated by commas. A join URL
+        also names the network, as private tasks require.
     :param timeout: The timeout of one request, in seconds.
     :param patience: How long to retry an unreachable node, in seconds.
     :param rate_patience: How long to keep trying while a node's rate limit refuses every call, in seconds. Then

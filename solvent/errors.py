@@ -123,7 +123,8 @@ class StaleHead(BadAnswer):
 
 
 class UnknownNetwork(BadAnswer):
-    """The node's genesis hash differs from the one that the user gave, or that this machine first saw at its URL."""
+    """The node's genesis hash differs from the one that the user gave, or that this machine first saw at its URL. For a
+    private task, also: the user has named none."""
 
 
 class ExtrinsicExpired(ClientError):

@@ -20,8 +20,8 @@ from solvent.errors import BadAnswer, ClientError, RpcFailed, StaleHead
 from solvent.finality.history import fetch_ancestors, fetch_header
 from solvent.finality.search import find_steps
 from solvent.finality.steps import changes_validators, read_announced_set, verify_step
-from solvent.runtime import merkle
-from solvent.runtime.block import Header, genesis_header, header_hash, slot_of
+from solvent.known_networks import compute_state_hash
+from solvent.runtime.block import Header, header_hash, slot_of
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
 from solvent.runtime.finality import TrustedSet
@@ -119,8 +119,7 @@ class LightClient:
                 state = build_genesis(parse_genesis(json.dumps(self.client.call("chain_getGenesis"))))
             except GenesisError as error:
                 raise BadAnswer(f"the node's genesis file is invalid: {error}") from None
-            root = merkle.update(lambda path: None, state.changes()).root
-            if header_hash(genesis_header(root)) != self.genesis_hash:
+            if compute_state_hash(state) != self.genesis_hash:
                 raise BadAnswer(f"the node is on another network: its genesis hash is not 0x{self.genesis_hash.hex()}")
             self._genesis = state
         return self._genesis

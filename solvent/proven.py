@@ -24,6 +24,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from solvent.client import NO_KEY, Client
 from solvent.connection.transport import split_urls
+from solvent.development import is_on_loopback
 from solvent.errors import BadAnswer, NotFinalized, RateLimited, RpcFailed, StaleHead, UnknownNetwork
 from solvent.extrinsics.arguments import storage_key
 from solvent.extrinsics.balance_checks import Reader
@@ -35,7 +36,9 @@ from solvent.known_networks import (
     CHECKPOINT_VARIABLE,
     GENESIS_VARIABLE,
     KnownNetwork,
+    confirm_network,
     logger,
+    read_given_genesis,
     read_given_hash,
     recall_networks,
     remember_network,
@@ -156,6 +159,25 @@ def require_expected_network(chain: Reader) -> None:
         raise UnknownNetwork(doubt)
 
 
+def require_named_network(chain: Reader) -> None:
+    """Raise `UnknownNetwork` unless the user has named the node's genesis. Call it before a key is shared or opened.
+
+    Duties that follow from that need no name, so that a lost record costs no stake.
+    """
+    require_expected_network(chain)
+    if not isinstance(chain, Client):
+        return
+    prover = _attach_prover(chain)
+    # Where anybody can sign blocks, a name would protect nothing. Such a chain on this machine is the user's own.
+    if prover.is_named() or (is_on_loopback(chain) and prover.is_for_trials):
+        return
+    raise UnknownNetwork(
+        f"private tasks need a network that you have named, and only the node at {chain.active_url} says that its "
+        f"genesis is {hex_of_bytes(chain.genesis_hash())}. Get the join URL or the genesis hash from the network's "
+        f"founder, not from this node, and set {GENESIS_VARIABLE} to it"
+    )
+
+
 def expect_development_chain(chain: Reader) -> None:
     """Have proven reads fail on any other chain. Call it if only the node's word led to a well-known secret key."""
     if isinstance(chain, Client):
@@ -242,16 +264,31 @@ class Prover:
         self._probes = 0
 
     @cached_property
+    def _given(self) -> dict[str, bytes]:
+        """The genesis hashes that the user has given to this process, by where they are."""
+        given = {GENESIS_VARIABLE: read_given_genesis(), "the join URL": self._client._transport.join_hash}
+        return {source: genesis for source, genesis in given.items() if genesis}
+
+    def is_named(self) -> bool:
+        """Return whether the user has named the genesis, now or earlier. Check `doubt` first."""
+        return bool(self._given) or any(known.is_named for known in self._recall())
+
+    @property
+    def is_for_trials(self) -> bool:
+        """Whether the genesis is that of a development chain, or of a built-in network whose keys everybody knows."""
+        return self._client.genesis_hash() in TRIAL_NETWORKS or self.blocks.instant_finality
+
+    @cached_property
     def doubt(self) -> str:
         """Why the node's network is not the expected one; empty if it is. The first use logs that."""
         claimed = self._client.genesis_hash()
-        given = read_given_hash(GENESIS_VARIABLE)
-        known = {} if given else recall_networks(split_urls(self._client.url))
+        contradicting = [source for source, genesis in self._given.items() if genesis != claimed]
+        known = {} if self._given else recall_networks(split_urls(self._client.url))
         # Without a checkpoint, a node can forge any proof of a trial network, so it gains nothing by naming another.
         forgeable = () if read_given_hash(CHECKPOINT_VARIABLE) else TRIAL_NETWORKS
         binding = {file: network.genesis for file, network in known.items() if network.genesis not in forgeable}
-        if given not in (b"", claimed):
-            expected = f"{GENESIS_VARIABLE} is {hex_of_bytes(given)}. Use another node"
+        if contradicting:
+            expected = f"{contradicting[0]} names {hex_of_bytes(self._given[contradicting[0]])}. Use another node"
         elif binding and claimed not in binding.values():
             expected = (
                 f"this machine saw {hex_of_bytes(next(iter(binding.values())))} there. If its founder confirms that "
@@ -331,8 +368,10 @@ class Prover:
     def remember(self) -> None:
         """Record the genesis, unless that was done."""
         if self._saved is None:
-            self._saved = KnownNetwork(self._client.genesis_hash())
-            if not self._recall():
+            self._saved = KnownNetwork(self._client.genesis_hash(), is_named=self.is_named())
+            if self._given:
+                confirm_network(self._client.active_url, self._saved.genesis)
+            elif not self._recall():
                 remember_network(self._client.active_url, self._saved)
 
     def prove(
@@ -398,7 +437,9 @@ class Prover:
         saved = self._saved.trusted if self._saved else None
         if trusted is None or (saved is not None and saved.set_id == trusted.set_id):
             return
-        self._saved = KnownNetwork(self.light.genesis_hash, trusted, read_given_hash(CHECKPOINT_VARIABLE))
+        self._saved = KnownNetwork(
+            self.light.genesis_hash, trusted, read_given_hash(CHECKPOINT_VARIABLE), self.is_named()
+        )
         # A network with known keys is for trying things out, and is often started again from the same genesis.
         if not has_known_keys(self.light._first_state()):
             remember_network(self._client.active_url, self._saved)

@@ -26,7 +26,7 @@ from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.service import ServiceGroup
 from solvent.connection.outdated_runtime import describe_outdated_runtime
-from solvent.known_networks import confirm_network, forget_network
+from solvent.known_networks import confirm_network, reset_network
 from solvent.node.config import has_one_author, http_url, local_url
 from solvent.node.genesis_check import validate_startable
 from solvent.node.networks import NUMBERED_NAMES, TEST_NETWORKS, NetworkConfig, describe_known_keys
@@ -134,7 +134,7 @@ def command(
         try:
             config = joining.configure(folder, genesis)
             pin_if_new(chain, genesis, folder)
-            _run(config, name or known or folder.name, is_pinned)
+            _run(config, name or known or folder.name, is_pinned, join)
         except (SolventError, OSError) as error:
             fail(str(error))
     say("Stopped; all finalized blocks are on disk." if not temporary else "Stopped.")
@@ -181,7 +181,7 @@ def check(chain: str | None, base_path: Path | None, joining: Joining, as_json: 
     print_checks(check_node(joining, genesis, folder), "solvent node", as_json)
 
 
-def _run(config: NetworkConfig, name: str, is_pinned: bool) -> None:
+def _run(config: NetworkConfig, name: str, is_pinned: bool, join: Invitation | None) -> None:
     from solvent.node.base import run_node
     from solvent.node.network_service import NetworkNode  # the network library takes a second to load
 
@@ -203,9 +203,7 @@ def _run(config: NetworkConfig, name: str, is_pinned: bool) -> None:
     warn_of_outdated_runtime(node.ledger)
 
     def welcome() -> None:
-        forget_network(local_url(config.node.rpc_host, node.rpc_port))
-        if config.node.rpc_host in ALL_INTERFACES:  # then it also serves RPC at the address that peers dial
-            confirm_network(http_url(parse_address(config.listen).host, node.rpc_port), node.ledger.genesis_hash)
+        _record_genesis(config, node.rpc_port, node.ledger.genesis_hash, join)
         say(f"{node.chain_name}  solvent {node.version}, genesis 0x{node.ledger.genesis_hash.hex()}")
         say(f"Name     {name}, {'full node' if config.keys is None else 'validator'}, process {os.getpid()}")
         for signer in config.keys.signers if config.keys else ():
@@ -232,6 +230,16 @@ def _run(config: NetworkConfig, name: str, is_pinned: bool) -> None:
             say("Warp sync: if the chain is far ahead, its blocks are not executed, and their events will be missing.")
 
     run_node(node, welcome)
+
+
+def _record_genesis(config: NetworkConfig, rpc_port: int, genesis: bytes, join: Invitation | None) -> None:
+    """Let this user's clients know the genesis of a node that has started, and of the node that it has joined."""
+    is_named = join is None or join.genesis_hash is not None
+    reset_network(local_url(config.node.rpc_host, rpc_port), genesis, is_named)
+    if is_named and config.node.rpc_host in ALL_INTERFACES:  # then it also serves RPC at the address that peers dial
+        confirm_network(http_url(parse_address(config.listen).host, rpc_port), genesis)
+    if is_named and join is not None:
+        confirm_network(join.url, genesis)
 
 
 def warn_of_outdated_runtime(ledger: Ledger) -> None:

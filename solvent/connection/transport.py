@@ -8,10 +8,11 @@ from typing import Any, TypeVar
 
 import httpx
 
+from solvent.block_hashes import parse_join_hash
 from solvent.connection.endpoint import Call, Endpoint, to_http_url
 from solvent.connection.failover import Failover
 from solvent.connection.observing import on_answer
-from solvent.errors import START_A_CHAIN, NodeUnreachable, RateLimited, RpcFailed
+from solvent.errors import START_A_CHAIN, BadArgument, NodeUnreachable, RateLimited, RpcFailed
 
 T = TypeVar("T")
 
@@ -23,7 +24,17 @@ RATE_PATIENCE = 120.0
 def split_urls(url: str | Sequence[str]) -> list[str]:
     """Return the distinct URLs of a list, or of a string in which commas separate them."""
     text = url if isinstance(url, str) else ",".join(url)
-    return list(dict.fromkeys(to_http_url(url.strip()) for url in text.split(",") if url.strip())) or [text]
+    nodes = (url.partition("#")[0].strip() for url in text.split(","))  # a join URL has more after its node's
+    return list(dict.fromkeys(to_http_url(node) for node in nodes if node)) or [text]
+
+
+def _find_join_hash(url: str | Sequence[str]) -> bytes:
+    """Return the genesis hash of the join URLs among a client's; empty if there are none. Raises `BadArgument`."""
+    text = url if isinstance(url, str) else ",".join(url)
+    hashes = set(map(parse_join_hash, text.split(","))) - {b""}
+    if len(hashes) > 1:
+        raise BadArgument("the join URLs name different networks; give only nodes of one")
+    return hashes.pop() if hashes else b""
 
 
 class Transport:
@@ -34,6 +45,8 @@ class Transport:
     ) -> None:
         urls = split_urls(url)
         self.url = ",".join(urls)
+        self.join_hash = _find_join_hash(url)
+        """The genesis hash that a join URL has named; empty if none was given."""
         self.patience = patience
         self.failover = Failover([Endpoint(address, timeout, rate_patience) for address in urls])
         self.outage = ""

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from solvent.finality.known_keys import TRIAL_NETWORKS
 from tests.deploy.machines import NODES, Machine, require_docker
 
 PLAIN = "docker-compose.yml"
@@ -132,6 +133,17 @@ def test_workers_and_the_cli_get_the_hashes_from_which_proofs_start(files: str, 
     services = load_project(files, tmp_path, **hashes)["services"]
     for name in ("solver", "verifier", "cli", "solver-gpu" if files == JOINER else "whistleblower"):
         assert services[name]["environment"].items() >= hashes.items()
+
+
+@pytest.mark.parametrize(
+    ("files", "genesis"),
+    [(PLAIN, f"0x{TRIAL_NETWORKS[0].hex()}"), (FOUNDER, "@/genesis/genesis.json"), (JOINER, "url")],
+)
+def test_workers_and_the_cli_have_a_named_genesis_by_default(files: str, genesis: str, tmp_path: Path) -> None:
+    for name, service in load_project(files, tmp_path)["services"].items():
+        if "-worker" in service["image"]:
+            assert service["environment"]["SOLVENT_GENESIS"] == genesis, name
+            assert files != FOUNDER or "/genesis" in {volume["target"] for volume in service["volumes"]}, name
 
 
 @pytest.mark.parametrize("mode", ["", "full"])

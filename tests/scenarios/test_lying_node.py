@@ -16,7 +16,14 @@ from solvent import proven
 from solvent.client import Client, Outcome
 from solvent.errors import BadAnswer, NotFinalized, StaleHead, UnknownNetwork
 from solvent.keys import ProxySeed
-from solvent.known_networks import KnownNetwork, locate_record, recall_networks, remember_network
+from solvent.known_networks import (
+    KnownNetwork,
+    confirm_network,
+    forget_network,
+    locate_record,
+    recall_networks,
+    remember_network,
+)
 from solvent.ml.privacy.keys import public_keys, seal_keys, tag_key
 from solvent.ml.submitter.accounting.budget import Budget
 from solvent.ml.submitter.accounting.payment_record import TaskSender
@@ -92,6 +99,8 @@ def liar(network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> I
     monkeypatch.setattr(proven, "RETRY_SECONDS", 0.0)
     monkeypatch.setattr(proven, "POLL_SECONDS", 0.2)
     with lying_before(network.full.url) as node:
+        for url in (node.front.url, network.full.url):
+            confirm_network(url, network.full.genesis_hash())
         yield node
 
 
@@ -330,9 +339,33 @@ def test_the_default_account_submits_no_private_task_on_the_nodes_word(
 def test_submitting_a_public_task_needs_no_proof_but_the_network_is_remembered(
     liar: LyingNode, client: Client, tmp_path: Path
 ) -> None:
+    forget_network(client.url)
     submit(client, tmp_path, readers=[])
     assert not {"state_getReadProof", "chain_getGenesis", "grandpa_proveAuthorities"} & set(liar.front.methods)
-    assert list(recall_networks([client.url]).values()) == [KnownNetwork(client.genesis_hash())]
+    assert list(recall_networks([client.url]).values()) == [KnownNetwork(client.genesis_hash(), is_named=False)]
+
+
+def test_no_key_is_shared_or_opened_on_a_genesis_that_only_the_node_has_named(
+    network: Network, liar: LyingNode, client: Client, worker: Session, tmp_path: Path
+) -> None:
+    task_id = submit(network.full, tmp_path)
+    network.until(lambda: final_task(network.full, task_id) is not None, "the task is final")
+    forget_network(client.url)
+    for use in (
+        lambda: submit(client, tmp_path),
+        lambda: change_keys(client, SUBMITTER, task_id, [account("//Verifier")]),
+        lambda: private_tasks.require_readable(worker, task_id),
+        lambda: find_keys(worker, task_id),
+    ):
+        with pytest.raises(UnknownNetwork, match="set SOLVENT_GENESIS"):
+            use()
+    assert not liar.extrinsics
+
+    with Client(f"{client.url}/#/join/0x{client.genesis_hash().hex()}") as joined:
+        assert submit(joined, tmp_path)
+    assert find_keys(worker, task_id) == kept_keys(task_id)
+    forget_network(client.url)
+    assert find_keys(worker, task_id), "a lost record must not cost the stake of a job"
 
 
 @pytest.mark.thorough(except_cases=["seen"])

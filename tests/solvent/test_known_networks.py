@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 from pathlib import Path
 from typing import Any
@@ -10,9 +11,20 @@ from unittest.mock import Mock
 import pytest
 
 from solvent.client import Client
-from solvent.known_networks import KnownNetwork, confirm_network, forget_network, recall_networks, remember_network
+from solvent.errors import BadArgument, UnknownNetwork
+from solvent.known_networks import (
+    KnownNetwork,
+    confirm_network,
+    forget_network,
+    locate_record,
+    recall_networks,
+    remember_network,
+    reset_network,
+)
+from solvent.node.config import development_genesis
 from solvent.node.networks import compute_genesis_hash, local_genesis, six_genesis
-from solvent.proven import Prover
+from solvent.proven import Prover, note_network, require_named_network
+from solvent.runtime.genesis import build_genesis
 from solvent.runtime.pallets import system
 
 URL = "http://127.0.0.1:9944"
@@ -27,7 +39,9 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def meet(genesis: bytes, *urls: str) -> Prover:
     """Return the prover of a new process, whose node names this genesis."""
-    return Prover(Mock(url=",".join(urls), active_url=urls[0], genesis_hash=lambda: genesis))
+    return Prover(
+        Mock(url=",".join(urls), active_url=urls[0], genesis_hash=lambda: genesis, _transport=Mock(join_hash=b""))
+    )
 
 
 def test_one_command_confirms_a_new_genesis_at_all_urls() -> None:
@@ -70,6 +84,74 @@ def test_a_confirmed_url_stays_bound_and_a_forgotten_one_does_not() -> None:
     assert not meet(bytes(32), URL).doubt
 
 
+REMOTE = "http://node.invalid:9944"
+GENESIS = local_genesis() | {"parameters": {"block": {"slot_milliseconds": 1_234}}}
+HASH = compute_genesis_hash(GENESIS)
+
+
+def is_named(url: str, genesis: dict[str, Any] = GENESIS) -> bool:
+    """Return whether a new process takes private tasks from a node that serves this genesis."""
+    with Client(url) as client:
+        client._genesis_hash = compute_genesis_hash(genesis)
+        client.call = lambda method: {"chain_getGenesis": genesis}[method]
+        client.read = lambda _: system.parameters(build_genesis(genesis))
+        note_network(client)
+        try:
+            require_named_network(client)
+        except UnknownNetwork as error:
+            assert "SOLVENT_GENESIS" in str(error) or "join URL" in str(error)
+            return False
+        return True
+
+
+@pytest.mark.parametrize("url", [URL, REMOTE])
+@pytest.mark.parametrize("how", ["hash", "join URL", "file", "as the node's URL"])
+def test_a_genesis_is_named_once_and_never_by_seeing_it(
+    url: str, how: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert not is_named(url)
+    assert not is_named(url), "it has been seen before"
+    join_url = f"{url}/#/join/0x{HASH.hex()}"
+    (tmp_path / "genesis.json").write_text(json.dumps(GENESIS))
+    values = {"hash": f"0x{HASH.hex()}", "join URL": join_url, "file": f"@{tmp_path / 'genesis.json'}"}
+    with monkeypatch.context() as patches:
+        patches.setenv("SOLVENT_GENESIS", values.get(how, url))  # a plain URL names nothing
+        given = url if how in values else join_url
+        assert not is_named(given, development_genesis())
+        assert is_named(given)
+    assert is_named(url)
+
+
+@pytest.mark.parametrize("genesis", [development_genesis(), local_genesis()], ids=["development", "local"])
+def test_a_chain_for_trials_needs_a_name_only_on_another_machine(genesis: dict[str, Any]) -> None:
+    assert is_named(URL, genesis)
+    assert not is_named(REMOTE, genesis)
+
+
+def test_a_network_that_release_0_7_0_knew_stays_known() -> None:
+    locate_record(REMOTE).parent.mkdir(parents=True)
+    locate_record(REMOTE).write_text(json.dumps({"genesis": HASH.hex(), "trusted": "", "checkpoint": ""}))
+    assert is_named(REMOTE)
+
+
+def test_joining_without_a_hash_names_nothing_and_unnames_nothing() -> None:
+    reset_network(URL, HASH, is_named=False)
+    assert not is_named(URL)
+    reset_network(URL, HASH, is_named=True)
+    reset_network(URL, HASH, is_named=False)
+    assert is_named(URL)
+
+
+def test_a_damaged_name_is_an_error(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    with pytest.raises(BadArgument, match="cut off"):
+        Client(f"{URL}/#/join/0x12")
+    with pytest.raises(BadArgument, match="different networks"):
+        Client([f"{URL}/#/join/0x{HASH.hex()}", f"{SECOND_URL}/#/join/0x{NEW.hex()}"])
+    monkeypatch.setenv("SOLVENT_GENESIS", f"@{tmp_path / 'missing.json'}")
+    with pytest.raises(BadArgument, match="must name a genesis file"):
+        is_named(URL)
+
+
 def test_workers_and_nodes_need_no_home(monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture) -> None:
     monkeypatch.delenv("XDG_DATA_HOME", raising=False)
     monkeypatch.setattr(Path, "home", Mock(side_effect=RuntimeError("Could not determine home directory.")))
@@ -77,6 +159,8 @@ def test_workers_and_nodes_need_no_home(monkeypatch: pytest.MonkeyPatch, caplog:
     assert "set SOLVENT_GENESIS" in caplog.text
     assert recall_networks([URL]) == {}
     forget_network(URL)
+    reset_network(URL, NEW, is_named=True)
+    confirm_network(URL, NEW)
 
 
 def test_a_late_answer_does_not_change_a_clients_genesis(monkeypatch: pytest.MonkeyPatch) -> None:

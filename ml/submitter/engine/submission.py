@@ -35,7 +35,7 @@ from solvent.ml.submitter.tasks.private_tasks import (
 from solvent.ml.submitter.tasks.results import locate_end
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import locate
-from solvent.proven import note_network, require_expected_network
+from solvent.proven import note_network, require_expected_network, require_named_network
 from solvent.proxies import batch_all
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.crypto import public_key
@@ -176,6 +176,7 @@ def seal_samples(
     from solvent.ml.privacy.blobs import SealedBlobs
     from solvent.ml.privacy.keys import choose_owner, make_key, tag_key
 
+    require_named_network(client)
     require_balance(client, account_of(secret_key), price(client, bundle, spec).escrow, "the task's escrow")
     keys = (tag_key(make_key(), choose_owner(client, secret_key)),)
     with transferring("encrypting and uploading the samples", bundle.data_file.stat().st_size):

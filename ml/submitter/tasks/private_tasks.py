@@ -22,7 +22,7 @@ from solvent.ml import training
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.tasks.group_owners import require_known_owner
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.proven import measure_clock, read_proven
+from solvent.proven import measure_clock, read_proven, require_named_network
 from solvent.proxies import get_worker_key
 from solvent.runtime.crypto import KeyFormatError, from_ss58, to_ss58
 from solvent.runtime.pallets import caps, groups, workers
@@ -65,6 +65,8 @@ def resolve_allowlist(client: Client, named: Sequence[str], submitter: bytes = b
     """Resolve addresses, or one group's name, to an allowlist; None for a public task. Raises `InvalidRequest`."""
     if not named:
         return None
+    if submitter:
+        require_named_network(client)
     group_name = get_group_name(named)
     if group_name:
         # An estimate has no submitter, and encrypts nothing. `list_remaining_workers` drops former members.
@@ -107,7 +109,8 @@ def list_remaining_workers(client: Client, allowlist: Allowlist, submitter: byte
 
 
 def find_proxies(client: Client, accounts: Sequence[bytes]) -> dict[bytes, bytes | None]:
-    """Return the readers' proven worker proxies, which get the task's keys too."""
+    """Return the readers' proven worker proxies, which get the task's keys too. Raises `UnknownNetwork`."""
+    require_named_network(client)
     proxies = read_proven(client, caps.PROXIES, accounts, lambda listed: get_worker_key(listed or ()) is None)
     return {account: get_worker_key(listed or ()) for account, listed in zip(accounts, proxies, strict=True)}
 

@@ -15,6 +15,7 @@ from contextlib import AbstractContextManager
 from solvent.amounts import format_amount
 from solvent.client import NodeUnreachable
 from solvent.connection.blobs import limit_downloads
+from solvent.errors import UnknownNetwork
 from solvent.ml.workers.admission.upload_room import CannotUpload
 from solvent.ml.workers.inputs.private_tasks import require_readable
 from solvent.ml.workers.resources.compute import NoGpuMemory
@@ -76,7 +77,7 @@ def prepare_or_decline(
     except (SolventError, OSError, MemoryError) as error:
         half_time = duty.blocks(session.chain.read(system.PARAMETERS)) // 2
         is_too_large = isinstance(error, NoRoom | NoGpuMemory | CannotUpload) and error.is_lasting
-        is_lasting = is_too_large or isinstance(error, NotAgreed | TooSlow)
+        is_lasting = is_too_large or isinstance(error, NotAgreed | TooSlow | UnknownNetwork)
         should_retry = not is_lasting and session.clock() < deadline - half_time
         if should_retry:
             raise

@@ -24,6 +24,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from solvent.errors import UnknownNetwork
 from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.ml.privacy.blobs import PlainBlobs, SealedBlobs
 from solvent.ml.privacy.keys import Keys, are_tagged_for, open_keys, public_keys, read_owner, require_owner
@@ -33,7 +34,7 @@ from solvent.ml.workers.inputs.accepted_jobs import has_accepted
 from solvent.ml.workers.resources.limits import BLOBS, TaskRefused
 from solvent.ml.workers.resources.task_folders import KEY_FILE
 from solvent.ml.workers.service.session import Session
-from solvent.proven import is_development_chain, require_proven
+from solvent.proven import is_development_chain, require_named_network, require_proven
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups, proofs
 from solvent.runtime.pallets.proofs import Proof
@@ -77,11 +78,13 @@ def find_readers(session: Session, task_id: bytes) -> groups.Readers | None:
 
 
 def require_readable(session: Session, task_id: bytes) -> None:
-    """Raise `ArtifactError` unless this worker may read a task for a new job, whatever it has cached."""
+    """Raise `ArtifactError` or `UnknownNetwork` unless this worker may read a task for a new job, whatever it has
+    cached."""
     readers = find_readers(session, task_id)
     _read_stored(session, task_id, readers)
     if readers is None:
         return
+    require_named_network(session.chain)
     if not _are_owners(session, open_keys(readers, session.secret_key), read_owner(session.chain, task_id, readers)):
         raise UntaggedKeys(task_id, readers.submitter)
 
@@ -90,7 +93,7 @@ def can_read(session: Session, task_id: bytes) -> bool:
     """Return whether this worker may read a task for a new job."""
     try:
         require_readable(session, task_id)
-    except ArtifactError:
+    except (ArtifactError, UnknownNetwork):
         return False
     return True
 
@@ -141,6 +144,8 @@ def find_keys(session: Session, task_id: bytes) -> Keys:
         raise UntaggedKeys(task_id, readers.submitter)
     if stored != StoredKeys(keys, owner):
         require_unserved(session, task_id)
+        if not stored.keys:  # a node can get any job accepted, by calling its task public
+            require_named_network(session.chain)
         require_owner(session.chain, task_id, owner, readers.publics)
         text = "\n".join(key.hex() for key in keys) + SUBMITTER_LABEL + owner.hex()
         write_atomically(session.folder / task_id.hex() / KEY_FILE, text.encode(), PRIVATE)

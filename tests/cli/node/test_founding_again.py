@@ -13,7 +13,7 @@ from solvent.cli.ports import reserve_port
 from solvent.cli.processes import ChildProcesses
 from solvent.client import Client
 from solvent.known_networks import KnownNetwork, recall_networks, remember_network
-from solvent.proven import is_development_chain
+from solvent.proven import require_named_network
 
 OLD = KnownNetwork(bytes(32))
 
@@ -37,7 +37,7 @@ def test_a_node_confirms_its_genesis_at_the_address_where_it_listens(tmp_path: P
         child.wait_for_url()
         for url in urls:
             with Client(url) as client:
-                assert not is_development_chain(client)  # it raises if the genesis is in doubt
+                require_named_network(client)
 
 
 def test_a_founder_confirms_its_genesis_at_its_public_address(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -58,4 +58,4 @@ def test_a_founder_confirms_its_genesis_at_its_public_address(tmp_path: Path, mo
     monkeypatch.setattr(testnet, "outlive_log_reader", Mock())
     monkeypatch.setattr(testnet, "_welcome", Mock(side_effect=KeyboardInterrupt))
     testnet.run_network(tmp_path, members, workers=False)
-    assert list(recall_networks([*urls, elsewhere]).values()) == [new, resumed, OLD]
+    assert list(recall_networks([*urls, elsewhere]).values()) == [new, resumed, new, OLD]
