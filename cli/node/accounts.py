@@ -1,4 +1,4 @@
-"""The funded accounts of a network that ``solvent testnet`` writes: development accounts, or fresh ones."""
+"""The funded accounts of a network that ``solvent testnet`` writes. No account's key is in a node's folder."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from solvent.node.config import DEVELOPMENT_BALANCE
-from solvent.node.keystore import write_private
+from solvent.node.keystore import Keystore, write_private
 from solvent.runtime.crypto import public_key
 from solvent.runtime.parameters import TOKEN
 
@@ -46,6 +46,15 @@ def write_accounts(folder: Path) -> dict[bytes, int]:
     """Write a new key for each role, and return the accounts' genesis balances."""
     amounts = dict.fromkeys(DEVELOPMENT_SECRETS, DEVELOPMENT_BALANCE) | {"faucet": FAUCET_BALANCE}
     return {public_key(write_key(_path_of(folder, name))): amount for name, amount in amounts.items()}
+
+
+def write_validator_account(folder: Path, name: str, password: str | None) -> bytes:
+    """Write the key of a validator's stake, into a keystore if there is a ``password``. Return its account."""
+    path = _path_of(folder, name)
+    if password is None:
+        return public_key(write_key(path))
+    path.parent.mkdir(exist_ok=True, mode=0o700)
+    return Keystore(path.with_suffix("")).generate(password).public
 
 
 def compute_validator_stake(validators: int) -> int:

@@ -17,7 +17,7 @@ from typing import Any
 import click
 
 from solvent.cli.chains import load_chain
-from solvent.cli.node.accounts import compute_validator_stake, secret_of, write_accounts
+from solvent.cli.node.accounts import compute_validator_stake, secret_of, write_accounts, write_validator_account
 from solvent.cli.node.hosts import LOOPBACK, HostType, choose_interface, format_url, is_loopback, is_name
 from solvent.cli.node.invitation import Invitation
 from solvent.cli.node.temporary_chains import keep_chain, temporary_chain
@@ -34,7 +34,6 @@ from solvent.node.networks import VALIDATOR_STAKE, Validator, build_network_gene
 from solvent.node.signals import get_stop_signals
 from solvent.p2p.addresses import address_at, parse_address, parse_public_address
 from solvent.p2p.interface import AddressInvalid, Limits
-from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import canonical_json, parse_genesis
 from solvent.runtime.releases.versions import newest_version
@@ -105,18 +104,19 @@ def write_network(
 ) -> list[Member]:
     """Write all that a network needs with one node at each pair of (network, RPC) ports: validators, then a full node.
 
-    The password in ``password_file`` opens every key; without it each validator has a password of its own, in its
-    folder. ``parameters`` overrides those of the preset, group by group; without ``metrics_ports`` no metrics are
-    served. ``hosts`` are the nodes' IP addresses or names, by default localhost; with them the genesis file lists the
-    validators as boot nodes. With ``fresh_keys``, new accounts are funded in place of the development accounts. Returns
-    the members in that order.
+    The password in ``password_file`` opens the validators' keys; without it each session key has a password of its own,
+    in its node's folder. ``parameters`` overrides those of the preset, group by group; without ``metrics_ports`` no
+    metrics are served. ``hosts`` are the nodes' IP addresses or names, by default localhost; with them the genesis file
+    lists the validators as boot nodes. With ``fresh_keys``, new accounts are funded in place of the development
+    accounts. Returns the members in that order.
     """
     password = None if password_file is None else read_password(password_file)
     validators: list[Validator] = []
     members: list[Member] = []
     for number, (port, rpc_port) in enumerate(ports[:-1], start=1):
         name = f"validator-{number}"
-        validators.append(_write_keys(folder / name, password))
+        session = _write_session_key(folder / name, password)
+        validators.append(Validator(write_validator_account(folder, name, password), session))
         opens = (password_file or folder / name / "password").resolve()
         members.append(Member(name, port, rpc_port, _peer_id(folder / name), opens))
     members.append(Member(FULL, *ports[-1], _peer_id(folder / FULL), has_faucet=True))
@@ -181,16 +181,13 @@ def _read_member(folder: Path, options: dict[str, str]) -> Member:
     )
 
 
-def _write_keys(folder: Path, password: str | None) -> Validator:
-    """Generate a validator's account and session key, encrypted with ``password`` or else a random one."""
+def _write_session_key(folder: Path, password: str | None) -> bytes:
+    """Generate a node's session key, encrypted with ``password`` or else a random one. Return its public key."""
     folder.mkdir(parents=True)
-    account, session = os.urandom(32), os.urandom(32)
     if password is None:
         password = os.urandom(16).hex()
         write_private(folder / "password", password.encode() + b"\n")
-    Keystore(folder / "keystore").insert(session, password)
-    Keystore(folder / "account").insert(account, password)
-    return Validator(public_key(account), public_key(session))
+    return Keystore(folder / "keystore").generate(password).public
 
 
 def _peer_id(folder: Path) -> str:
@@ -245,7 +242,8 @@ def _list_listening_options(member: Member) -> list[str]:
 @click.option(
     "--keystore-password-file",
     type=UserPath(exists=True, dir_okay=False),
-    help="Encrypt all keys with the password in this file. Default: a random one per validator, saved in its folder.",
+    help="Encrypt the validators' session and account keys with the password in this file. Default: a session key's "
+    "password is random and in its node's folder, and the account keys in the folder `accounts` are not encrypted.",
 )
 @click.option("--workers", is_flag=True, help="With --run: also run a solver, a verifier and a whistleblower.")
 @click.option(

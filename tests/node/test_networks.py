@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import stat
 from dataclasses import replace
 from pathlib import Path
@@ -11,6 +12,7 @@ import click
 import pytest
 
 from solvent.cli.chains import load_chain
+from solvent.cli.node.accounts import secret_of
 from solvent.cli.node.testnet import Member, NoNetwork, arguments_of, describe, read_network, write_network
 from solvent.cli.node.validating import ask_password
 from solvent.node.keystore import Keystore, KeystoreError, development_signer
@@ -23,7 +25,7 @@ from solvent.node.networks import (
     save_peers,
 )
 from solvent.node.session_keys import MAX_KEYS, RotationRefused, SessionKeys, open_session_keys
-from solvent.runtime.crypto import WrongPassword, to_ss58
+from solvent.runtime.crypto import WrongPassword, derive_seed, public_key, to_ss58
 from solvent.runtime.genesis import build_genesis, canonical_json, parse_genesis
 from solvent.runtime.pallets import session
 from solvent.runtime.releases.versions import newest_sealed
@@ -184,12 +186,29 @@ def test_one_password_can_open_all_keys_of_a_new_network(tmp_path: Path) -> None
     for name in ("validator-1", "validator-2"):
         assert not (tmp_path / "net" / name / "password").exists()
         assert open_session_keys(tmp_path / "net" / name / "keystore", None, password, ask_password).signers
+        keystore = Keystore(tmp_path / "net" / "accounts" / name)
+        assert [keystore.open(address, "one for all") for address in keystore.addresses()]
+    assert not list((tmp_path / "net").rglob("*.key"))
     commands = (tmp_path / "net" / "commands.sh").read_text()
     assert commands.count(f"--password-file {password}") == 2
     password.write_text("")
     refused = solvent("testnet", "1", "--out", str(tmp_path / "other"), "--keystore-password-file", str(password))
     assert (refused.returncode, "on one line" in refused.stderr) == (1, True)
     assert not (tmp_path / "other").exists()
+
+
+def test_a_validators_account_key_is_not_in_its_nodes_folder(tmp_path: Path) -> None:
+    members = write_network(tmp_path, [(31001, 31101), (31000, 31100)])
+    [authority] = parse_genesis((tmp_path / "genesis.json").read_bytes())["authorities"]
+    secret_key = derive_seed((tmp_path / "accounts" / "validator-1.key").read_text().strip())
+    assert to_ss58(public_key(secret_key)) == authority["account"]
+    node = tmp_path / "validator-1"
+    assert {path.name for path in node.iterdir()} == {"keystore", "network", "password"}
+    assert Keystore(node / "keystore").addresses() == [authority["session_key"]]
+    assert secret_of(tmp_path, "submitter") == "//Submitter"
+
+    shutil.rmtree(tmp_path / "accounts")  # as in a folder of 0.7.0, or after the founder has moved the keys away
+    assert read_network(tmp_path) == members
 
 
 def test_a_network_is_found_again_also_where_its_folder_was_moved(tmp_path: Path) -> None:
