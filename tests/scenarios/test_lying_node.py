@@ -515,7 +515,7 @@ def test_a_worker_opens_no_invented_or_altered_task(
     altered = replace(spec, seed=1)
     invented = tasks.compute_task_id(altered)
     liar.claim(groups.READERS, client.read(groups.READERS, task_id), invented)
-    with pytest.raises(BadAnswer, match="contradicts the node.s readers"):
+    with pytest.raises(BadAnswer, match="contradicts the node's readers"):
         fetch_task_inputs(worker, invented, altered)
     with pytest.raises(BadAnswer, match="does not hash to task"):
         fetch_task_inputs(worker, task_id, altered)
@@ -537,7 +537,7 @@ def test_a_worker_trusts_no_word_on_whose_task_it_is_or_whether_it_is_private(
     with pytest.raises(UntaggedKeys):
         find_keys(worker, copy)
     liar.claim(groups.READERS, client.read(groups.READERS, task_id), copy)
-    with pytest.raises(BadAnswer, match="contradicts the node.s readers"):
+    with pytest.raises(BadAnswer, match="contradicts the node's readers"):
         find_keys(worker, copy)
 
     worker.secrecy.served_at = "https://example.org/states"

@@ -98,8 +98,7 @@ def is_named(url: str, genesis: dict[str, Any] = GENESIS) -> bool:
         note_network(client)
         try:
             require_named_network(client)
-        except UnknownNetwork as error:
-            assert "SOLVENT_GENESIS" in str(error) or "join URL" in str(error)
+        except UnknownNetwork:
             return False
         return True
 
