@@ -165,10 +165,10 @@ def _try_rotation(
     if len(remaining) < len(accounts) or not are_tagged_for(keys, owner):
         if len(keys) >= MAXIMUM_KEYS:  # the chain would only complain of the boxes' size
             raise ChainRefused(f"the task has reached the limit of {MAXIMUM_KEYS} keys")
-        keys = (*keys, tag_key(make_key(), owner))
-        add_kept_keys(task_id, keys)  # before it is sent, so that it is here after a crash
         [submitter_proxy] = read_proven(client, caps.BUDGETS, [(readers.submitter, tasks.escrow_reason(task_id))])
         proxies = find_proxies(client, remaining) | {readers.submitter: submitter_proxy}
+        keys = (*keys, tag_key(make_key(), owner))
+        add_kept_keys(task_id, keys)  # before it is sent, so that it is here after a crash
         call = groups.ChangeKeys(task_id, seal_keys(keys, remaining, proxies), public_keys(keys)[-1])
         outcome = send_and_wait(sender, secret_key, "groups", call)
         if outcome.error is not None and outcome.error.code == groups.KeysOutdated.__name__:
