@@ -15,6 +15,7 @@ from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, blobs, council, democracy, governance, staking, system, tasks, workers
 from solvent.runtime.pallets.blobs import holders
+from solvent.runtime.pallets.governance.quorum import QUORUM
 from solvent.runtime.pallets.tasks.accounting import hold_from_bond
 from solvent.runtime.parameters import LIVE_AVAILABILITY, TOKEN
 from tests.runtime.market.market import BOND, SOLVERS, Market
@@ -47,6 +48,7 @@ class BondedVoterChain(Network, GovernanceChain):
         }
         TestChain.__init__(self, {VOTER: AMOUNT + TOKEN}, parameters)
         shorten_periods(self, voting_blocks=100, term_blocks=100, launch_blocks=2)
+        in_block(self, lambda ctx: QUORUM.put(ctx.state, 0))  # so that one voter elects a council
         self.submit(VOTER, BONDS[role][0])
         self.put_to_vote(LOWER_FEE)
 
