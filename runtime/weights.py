@@ -170,7 +170,6 @@ CALLS = {
     "tasks.cancel": 2_200_000,
     "tasks.decline": 3_800_000,
     "tasks.deadline": 4_000_000,
-    "tasks.lapsed_verifier": 70_000,
     "tasks.look": 100_000,
     "tasks.heartbeat": 420_000,
     "tasks.locate": 1_600_000,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from functools import partial
 
 from solvent.bench.weights import fat_task as fat
 from solvent.bench.weights.weighing import FINALIZED, NUMBER, Action, Case, World, account, call, schedule_alone
@@ -14,9 +13,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs.storage import SILENCE_CHECKS
 from solvent.runtime.pallets.tasks import silence
-from solvent.runtime.pallets.tasks.pool import COUNTED, Portion, build_pool
-from solvent.runtime.pallets.tasks.reserves import Reservation
-from solvent.runtime.pallets.tasks.storage import REQUIRED_AT
+from solvent.runtime.pallets.tasks.pool import COUNTED
 from solvent.runtime.pallets.workers import SOLVER, VERIFIER, leases, presence
 from solvent.runtime.pallets.workers.bonds import put_worker
 from solvent.runtime.pallets.workers.storage import WATCHES, Watch
@@ -74,9 +71,8 @@ def _check_lease(ctx: Context) -> None:
 def _watches(world: World) -> Iterator[Case]:
     program = fat.wide_program(fat.SMALL_NODES)
     task_ids = list[bytes]()
-    world.write(lambda state: task_ids.append(fat.put_task(state, program, "assigned", 910)))
     world.write(lambda state: task_ids.append(fat.put_task(state, program, "training", 911)))
-    assigned, training = task_ids
+    (training,) = task_ids
     audited = fat.put_audited(world, 912, "auditing", ("passed",) * 7 + ("opened",))
     solver = presence.SilenceCheck(fat.SOLVER, training, Watch(SOLVER, began=1, patience=1))
     verifier = presence.SilenceCheck(AUDITOR, audited, Watch(VERIFIER, began=1, patience=1))
@@ -89,8 +85,6 @@ def _watches(world: World) -> Iterator[Case]:
             task = tasks.require_task(state, check.task)
             tasks.TASKS.put(state, check.task, replace(task, spec=replace(task.spec, price_limit=0)))
         system.PARAMETERS.put(state, replace(system.parameters(state), blobs=NO_AVAILABILITY))
-        tasks.REQUIREMENTS.put(state, assigned, tasks.Requirements(pool_stake=fat.BOND))
-        REQUIRED_AT.put(state, assigned, 1)
         _, _, board = proofs.require_board(state, audited)
         fat.change_board(state, audited, audits=board.audits[1:])  # a full board takes no replacement
         workers.ROSTER.put(state, VERIFIER, MEMBERS)
@@ -98,7 +92,6 @@ def _watches(world: World) -> Iterator[Case]:
     world.write(prepare)
     yield Case("workers.silence.solver", _search(silence.SILENCE_CHECKS, solver, silence.replace_silent_solvers))
     yield Case("workers.silence.verifier", _search(SILENCE_CHECKS, verifier, proofs.replace_silent_verifiers))
-    yield Case("tasks.lapsed_verifier", partial(_deduct_lapsed, assigned), repeats=COUNTED)
 
 
 def _search(
@@ -112,9 +105,3 @@ def _search(
         assert ctx.weight >= CALLS["workers.silence"] + CALLS["sortition.draw"]
 
     return run
-
-
-def _deduct_lapsed(task_id: bytes, ctx: Context) -> None:
-    task = tasks.require_task(ctx.state, task_id)
-    pool = build_pool([Portion(tasks.Reason.PAUSED, COUNTED * fat.BOND)])
-    assert tasks.Candidates(ctx, task, VERIFIER, NUMBER, Reservation(1, 0), ()).required_stake(pool) == 0

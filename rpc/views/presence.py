@@ -21,7 +21,7 @@ def find_presence(state: State, worker: Worker) -> WorkerPresence:
     """Return a worker's presence in one word. An offline one with jobs stays silent after its ask has lapsed."""
     if presence.is_overdue(state, worker.account, worker.role):
         return "silent"
-    if presence.has_lapsed(state, worker.account, worker.role):
+    if workers.PAUSED.contains(state, (worker.account, worker.role)):
         return "lapsed"
     return "active" if worker.capacity and worker.bond else "paused"
 

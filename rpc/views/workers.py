@@ -66,7 +66,7 @@ def list_eligibilities(state: State, account: bytes) -> list[Eligibility]:
             leaving = workers.UNBONDING.get(state, (account, role)) or ()
             rules = known.rules if known else system.FIRST_RULES
             agreed = workers.TERMS.get(state, (account, role)), workers.PAUSED.contains(state, (account, role))
-            is_lapsed = presence.has_lapsed(state, account, role)
+            is_lapsed = presence.is_overdue(state, account, role)
             eligibilities.append(
                 Eligibility(worker, rules, leaving, network, clock, *agreed, runtime_version, is_lapsed)
             )

@@ -193,7 +193,7 @@ class Guarantee:
             return f" Fewer steps per task, or {smaller_audit}, admit more."
         if largest is not None and largest.reason == tasks.Reason.TOLERANT:
             return " Exact mode admits more."
-        if largest is not None and largest.reason == tasks.Reason.PAUSED:
+        if largest is not None and largest.reason == tasks.Reason.ABSENT:
             return " Paused and lapsed verifiers count until they unbond, since they could return and collude."
         return ""
 

@@ -40,10 +40,11 @@ UNREMARKABLE = (
     *("_nodes", "_next_node", "_versions", "_offers", "_obsolete"),
     *("replays", "from_reserve", "first_commitment", "summaries", "indexes", "frozen"),
     *("leases", "lease_checks", "next_checks", "watches", "silence_checks", "required_at", "knowledge_swept"),
+    *("time_away", "leaves", "passed"),
 )
 """Endings of the names of what changes without making anything due: the queues' own notes, heartbeats, the trees of the
 sortition, what changes only together with a task, a dispute or a profile, and presence: each renewal would wake all
-workers, and a lapse or a replacement also changes the worker's record. A roll call must wake them, since it makes
+workers, and a pause or a replacement also changes the worker's record. A roll call must wake them, since it makes
 renewals due. A subscription may watch 100 items at most."""
 RECONNECT_SECONDS = 1.0
 """The pause before subscribing again. It doubles up to `LONGEST_PAUSE` while no node answers."""

@@ -36,6 +36,7 @@ from solvent.runtime.pallets.profiles.storage import (
 )
 from solvent.runtime.pallets.reports.calls import weigh_audit, weigh_audit_reveal
 from solvent.runtime.pallets.reports.claims import count_replays
+from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT
 from solvent.runtime.state import State
 from solvent.runtime.vm.noise import is_fit, judge_noise
 from solvent.runtime.vm.tolerance import comparison_root, figures_root
@@ -131,7 +132,8 @@ def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
     put_profile(ctx, ProfileKey(task=args.task, verifier=origin), replace(profile, status=SILENT, deadline=0))
     workers.unlock(ctx, origin, args.task)
     ctx.deposit(ProfilerReplaced(task=args.task, verifier=origin, reason="declined", penalty=0))
-    tasks.wait_again(ctx, tasks.require_task(ctx.state, args.task), tasks.seek_profile, "the verifier declined")
+    requeue = tasks.pass_over if tasks.lacks_data(ctx, ACCEPT_AUDIT, profile.deadline) else tasks.wait_again
+    requeue(ctx, tasks.require_task(ctx.state, args.task), origin, tasks.seek_profile, "the verifier declined")
 
 
 def _submission_weight(args: Submit) -> int:

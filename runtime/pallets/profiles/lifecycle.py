@@ -55,18 +55,23 @@ def put_profile(ctx: Context, key: ProfileKey, profile: Profile) -> None:
 
 
 def draw_profiler(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bool:
-    """Draw a verifier that has had no role in the task yet. Return whether one was found."""
+    """Draw a verifier that has had no role in the task yet, or else one that passed it over. Return whether one was
+    found."""
     barred = (task.submitter, *task.excluded, *task.reviewers)
     stake = parts_of(task.estimate.profile_fee, tasks.terms_of(ctx.state, name).verifier_lock)
     reservation = Reservation(stake=stake, reserve=0)
     verifiers = tasks.Candidates(ctx, task, workers.VERIFIER, task.since, reservation, barred)
     drawn = verifiers.draw(randomness, 1)
+    passed = tasks.PASSED.get(ctx.state, name)
+    if not drawn and passed:
+        barred = (task.submitter, *task.excluded, *(who for who in task.reviewers if who not in passed))
+        drawn = tasks.Candidates(ctx, task, workers.VERIFIER, task.since, reservation, barred).draw(randomness, 1)
     if not drawn:
         return False
     verifier = drawn[0]
     workers.lock(ctx, verifier, workers.VERIFIER, name, stake)
     deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
-    tasks.put_task(ctx.state, replace(task, reviewers=(*task.reviewers, verifier)))
+    tasks.put_task(ctx.state, replace(task, reviewers=tuple(dict.fromkeys((*task.reviewers, verifier)))))
     LATEST.put(ctx.state, name, verifier)
     profile = Profile(status=DRAWN, accepted=0, beacon=b"", deadline=deadline, commitments=0, heard=0)
     put_profile(ctx, ProfileKey(task=name, verifier=verifier), profile)
@@ -121,7 +126,7 @@ def _on_missed_deadline(ctx: Context, key: ProfileKey, task: Task, profile: Prof
     task, fine = tasks.fine_worker(ctx, task, key.verifier, fine_parts, accepted=duty is PROFILE)
     ctx.deposit(ProfilerReplaced(task=key.task, verifier=key.verifier, reason=duty.missed, penalty=fine))
     _end_job(ctx, key, profile, SILENT)
-    tasks.seek_profile(ctx, task, f"the verifier {duty.missed}")
+    tasks.pass_over(ctx, task, key.verifier, tasks.seek_profile, f"the verifier {duty.missed}")
 
 
 def _end_job(ctx: Context, key: ProfileKey, profile: Profile, status: str) -> None:

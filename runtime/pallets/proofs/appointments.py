@@ -62,6 +62,7 @@ from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, FOLLOW_UP, OPEN_SAMPLE, OPEN_WITNESS, REPLAY
 from solvent.runtime.pallets.tasks.eligibility import Reason
 from solvent.runtime.pallets.tasks.pool import draw_budget
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -182,6 +183,9 @@ def _on_audit_deadline(
         return
     if audit.status == SEALED:
         _call_for_witness(ctx, appointment, board, audit)
+        return
+    if audit.status == OPENED and (deadline := presence.extend_deadline(ctx, audit.verifier, appointment.task)):
+        put_audit(ctx, appointment.task, board, appointment.place, replace(audit, deadline=deadline))
         return
     is_sample = audit.status == CALLED and tasks.options_of(ctx.state, appointment.task).full_audit
     duty = OPEN_SAMPLE if is_sample else OWED[audit.status]

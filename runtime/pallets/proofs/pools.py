@@ -2,8 +2,8 @@
 
 While the pool is below the task's ``pool_stake``, nobody is drawn. The wait ends after ``pool_blocks``: the solver has
 done its work, and a submitter whose own verifiers leave must not get it for free. Whoever is there is then drawn, since
-any audit is better than none, and the record says so. Nor does a proof wait for verifiers that have lapsed since the
-submission (`tasks.pool.compute_required_stake`). The record counts them as paused, and keeps the full requirement.
+any audit is better than none, and the record says so. Nor does a proof wait for more stake than is present
+(`tasks.pool.count_present`). The record shows the absent stake, and keeps the full requirement.
 
 A wait discards a draw that its block's author knows already. So an author that can cause one can have the draw
 repeated, and only stake may decide about it: under a least *number* of verifiers, the smallest bond could.
@@ -21,7 +21,7 @@ from solvent.runtime.pallets.proofs.search import search_of
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES
 from solvent.runtime.pallets.proofs.storage import PALLET, REPLACED, Board
 from solvent.runtime.pallets.tasks import Pool, Task
-from solvent.runtime.pallets.tasks.pool import count_towards_floor
+from solvent.runtime.pallets.tasks.pool import count_present, count_towards_floor
 from solvent.runtime.state import Map, State, Value
 
 
@@ -35,7 +35,7 @@ class DrawnPool(Record):
     required: U63
     """The task's ``pool_stake``, in units."""
     waited_out: bool
-    """Whether a draw went ahead with less than that, because the wait had run out or verifiers had lapsed."""
+    """Whether a draw went ahead with less than that, because the wait had run out or verifiers were absent."""
     replaced: U32 = 0
     """How many drawn verifiers declined, missed a deadline or were refuted; set when the task settles. Each gives a
     cheat's accomplices another draw, which the pool's share hardly shows."""
@@ -76,27 +76,23 @@ def apply_wait(ctx: Context, task_id: bytes, task: Task, pool: Pool, required: i
     """Begin, continue or end a proof's wait for the ``required`` stake. Return None if it may draw from this pool now.
 
     A wait ends at one and a half times the required stake, and only the next beacon draws. Otherwise a small stake
-    could step out of a pool that barely suffices, whenever it dislikes a beacon.
+    could step out of a pool that barely suffices, whenever it dislikes a beacon. If less is present, the wait ends at
+    that, and a third of it must step out to cause another.
     """
     if is_wait_over(ctx, task_id):
         return None
     earlier = SHORTAGES.get(ctx.state, task_id)
     was_waiting = earlier is not None and earlier.is_waiting
     stake = count_towards_floor(pool)
-    needed = _resuming_stake(required) if was_waiting else required
-    is_waiting = stake < needed
+    wanted = min(required + required // 2, count_present(pool))
+    least = min(required, wanted) if earlier is None else wanted - wanted // 3
+    is_waiting = stake < (wanted if was_waiting else least)
     if not is_waiting and not was_waiting:
         return None
     until = earlier.until if earlier else ctx.clock + workers.parameters(ctx.state).pool_blocks
-    shortage = Shortage(
-        attempt=task.attempt, until=until, stake=stake, wanted=_resuming_stake(required), is_waiting=is_waiting
-    )
+    shortage = Shortage(attempt=task.attempt, until=until, stake=stake, wanted=wanted, is_waiting=is_waiting)
     SHORTAGES.put(ctx.state, task_id, shortage)
     return shortage
-
-
-def _resuming_stake(required: int) -> int:
-    return min(required + required // 2, 2**63 - 1)
 
 
 def note_pool(state: State, task_id: bytes, board: Board, pool: Pool) -> None:

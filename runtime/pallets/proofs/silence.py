@@ -11,22 +11,17 @@ from typing import NamedTuple
 
 from solvent.runtime.codec import replace
 from solvent.runtime.deadlines import Cursor
-from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import system, tasks, workers
-from solvent.runtime.pallets.proofs.appointments import count_pool, find_verifiers, weigh_deadline
+from solvent.runtime.pallets.proofs.appointments import find_verifiers, weigh_deadline
 from solvent.runtime.pallets.proofs.board import count_missing, find_audit, is_doomed, is_quiet, replace_verifier
-from solvent.runtime.pallets.proofs.pools import is_wait_over
 from solvent.runtime.pallets.proofs.search import list_vacant_places, search_of
 from solvent.runtime.pallets.proofs.storage import AUDITS, AUDITS_RUN, OPENED, PALLET, SEARCHING, SILENCE_CHECKS, Board
-from solvent.runtime.pallets.tasks.accounting import fee_of
 from solvent.runtime.pallets.tasks.candidates import build_dry_run
 from solvent.runtime.pallets.tasks.duties import REPLAY
-from solvent.runtime.pallets.tasks.pool import count_towards_floor
-from solvent.runtime.pallets.workers import leases, presence
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.pallets.workers.presence import Silence
 from solvent.runtime.state import State
-from solvent.runtime.weights import CALLS
 
 
 class _Replay(NamedTuple):
@@ -57,8 +52,7 @@ def replace_silent_verifiers(ctx: Context) -> None:
             continue
         silence = _find_silence(ctx.state, replay)
         if presence.decide_replacement(ctx.clock, silence, partial(_seek_replacement, ctx, replay)):
-            ctx.consume(weigh_deadline(replay.board) + CALLS["workers.lease"])
-            leases.lapse(ctx, check.account, workers.VERIFIER)
+            ctx.consume(weigh_deadline(replay.board))
             fine_parts = REPLAY.parts(workers.parameters(ctx.state))
             replace_verifier(ctx, check.task, replay.task, replay.board, replay.place, fine_parts, presence.FELL_SILENT)
         else:
@@ -94,7 +88,7 @@ def _find_silence(state: State, replay: _Replay) -> Silence | None:
 
 
 def _seek_replacement(ctx: Context, replay: _Replay, seen_since: int) -> bool:
-    """Return whether a new search would fill this seat and all that are vacant, without a wait for the pool.
+    """Return whether a new search would fill this seat and all that are vacant.
 
     A search that is under way must end first. Its beacon may be known.
     """
@@ -104,19 +98,4 @@ def _seek_replacement(ctx: Context, replay: _Replay, seen_since: int) -> bool:
     if board.phase == SEARCHING or wanted > places:
         return False
     verifiers = find_verifiers(ctx, task_id, task, replace(board, since=ctx.number, begun=ctx.number))
-    if not verifiers.seek_present(wanted, seen_since):
-        return False
-    if not tasks.requirements_of(ctx.state, task_id).pool_stake or is_wait_over(ctx, task_id):
-        return True
-    pool = count_pool(ctx.state, task_id, verifiers, board, ctx.parent_hash)
-    remaining = count_towards_floor(pool) - _compute_lost_stake(ctx.state, replay, pool)
-    return remaining >= verifiers.required_stake(pool)
-
-
-def _compute_lost_stake(state: State, replay: _Replay, pool: tasks.Pool) -> int:
-    """Return the stake that the replacement itself takes out of the pool: the silent verifier's fine, or its bond."""
-    verifier = replay.board.audits[replay.place].verifier
-    if pool.sampled:  # a sample leaves out lapsed asks
-        worker = workers.require_worker(state, verifier, workers.VERIFIER)
-        return worker.bond if worker.capacity else 0
-    return parts_of(fee_of(replay.task, verifier), REPLAY.parts(workers.parameters(state)))
+    return verifiers.seek_present(wanted, seen_since)

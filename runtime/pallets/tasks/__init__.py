@@ -12,8 +12,8 @@ Storage
 - By program root: the `PROGRAMS` that tasks run, their `SUMMARIES`, `INDEXES`, `DISTINCT` nodes, `RECOMPUTATION` time
   and number of `USES`.
 - The roots of the programs that are derived for a tolerant task: `AUDIT_PROGRAMS` and `DERIVED`.
-- `DRAWABLE`: the waiting tasks whose beacon is fixed.
-- Fixed at submission: `OPTIONS`, `REQUIREMENTS`, `REQUIRED_AT`, `STARTS`, `NEEDS`, `FOOTPRINTS`, `RESERVES`,
+- `DRAWABLE`: the waiting tasks whose beacon is fixed. `PASSED`: the workers that were away, or lacked the data.
+- Fixed at submission: `OPTIONS`, `REQUIREMENTS`, `STARTS`, `NEEDS`, `FOOTPRINTS`, `RESERVES`,
   `FROZEN`, `MODELS` and `TERMS`.
 - `KEPT_MODELS`: the placement of each proof's model.
 - For clients and workers only: `NAMES`, `LOCATIONS`, `PROGRESS` and `CURVES`.
@@ -40,14 +40,14 @@ from                to         when                                             
 profiling           profiling  the verifier declines, misses a deadline or is refuted    `lifecycle.seek_profile`
 profiling           pooled     the profile stands, and finds the task fit                `lifecycle.enter_pool`
 profiling           failed     the profile stands, and finds the task unfit              `lifecycle.fail`
-profiling, pooled   expired    nobody is drawn within ``pool_blocks``                    `assignment`
+profiling, pooled   expired    nobody accepts it within a week                           `assignment`
 profiling, pooled   cancelled  the submitter cancels                                     `calls.cancel`
 pooled              assigned   a solver is drawn                                         `assignment`
 assigned            training   the solver accepts                                        `calls.accept`
 assigned            cancelled  the submitter cancels, and compensates the solver         `calls.cancel`
 assigned            pooled     the solver declines                                       `lifecycle.pass_on`
 assigned, training  pooled     the solver misses its deadline                            `assignment.process_turns`
-training            pooled     the solver falls silent, and another can take over        `silence`
+training            pooled     the solver stays away, and another can take over          `silence`
 training            proved     the solver registers its proof                            proofs pallet
 proved              auditing   a verifier is drawn                                       proofs pallet
 proved, auditing    disputed   a claim is contested; back again when none is             proofs pallet
@@ -56,7 +56,8 @@ proved, auditing    disputed   a claim is contested; back again when none is    
 ==================  =========  ========================================================  ===========================
 
 Two limits end a task that would otherwise wait again. It has *failed* once ``maximum_attempts`` solvers were dropped
-(`lifecycle.drop_solver`). It has *expired* if too many workers have passed it on (`lifecycle.wait_again`).
+(`lifecycle.drop_solver`). It has *expired* if too many workers have declined it (`lifecycle.wait_again`). A worker
+that was away or lacked the data counts towards neither (`lifecycle.pass_over`).
 
 Other modules
 -------------
@@ -72,7 +73,7 @@ Other modules
 # fmt: off
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, Footprint, compute_footprint, filter_by_footprint
 from solvent.runtime.pallets.tasks.assignment import (
-    DRAWS, LATER_STAGES, next_draw, process_looks, process_turns, retry_after,
+    DRAWS, LATER_STAGES, next_draw, process_looks, process_turns,
 )
 from solvent.runtime.pallets.tasks.assurance import FULL, SAMPLED, Assurance, assurance_of, describe_assurance
 from solvent.runtime.pallets.tasks.calls import (
@@ -83,8 +84,8 @@ from solvent.runtime.pallets.tasks.candidates import Candidates
 from solvent.runtime.pallets.tasks.private import SubmitFor, may_audit_own
 from solvent.runtime.pallets.tasks.duties import DEFENCES, DUTIES, Defence, Duty
 from solvent.runtime.pallets.tasks.lifecycle import (
-    accept_by, drop_solver, enter_pool, fail, put_task, require_status, require_task, seek_profile, set_status, settle,
-    wait_again,
+    accept_by, drop_solver, enter_pool, fail, lacks_data, pass_over, put_task, require_status, require_task,
+    retry_after, seek_profile, set_status, settle, wait_again,
 )
 from solvent.runtime.pallets.tasks.pruning import PRUNERS, forget_tasks, use_derived
 from solvent.runtime.pallets.tasks.size_limits import require_storable
@@ -132,5 +133,5 @@ from solvent.runtime.pallets.tasks.models import (
 from solvent.runtime.pallets.tasks.eligibility import Reason
 from solvent.runtime.pallets.tasks.pool import Exclusion, Pool, PoolEstimate
 from solvent.runtime.pallets.tasks.storage import (
-    FROZEN, NO_REQUIREMENTS, REQUIREMENTS, REQUIREMENTS_SINCE, Requirements, requirements_of,
+    FROZEN, NO_REQUIREMENTS, PASSED, REQUIREMENTS, REQUIREMENTS_SINCE, Requirements, requirements_of,
 )

@@ -40,6 +40,8 @@ from solvent.runtime.state import State
 
 UPGRADED = PALLET.value("upgraded", U63, 0)
 """The last block before runtime version 4."""
+MOST_FINES = 128
+"""With this many ``slashes``, a task records no more fines, since absent workers can cause any number."""
 
 
 @PALLET.on_upgrade(4)
@@ -276,7 +278,8 @@ def _take(
     all_payouts = [*payouts, (task.submitter, PaymentRole.REFUND, refund)]
     taken = workers.slash(ctx, who, task_id, amount, [(account, units) for account, _, units in all_payouts])
     workers.unlock(ctx, who, task_id)
-    task = record_slash(ctx, task, who, role, taken)
+    if payouts or len(task.slashes) < MOST_FINES:
+        task = record_slash(ctx, task, who, role, taken)
     for account, purpose, units in all_payouts:
         task = record_payment(ctx, task, account, purpose, units)
     return task, taken, remaining - refund

@@ -19,7 +19,16 @@ from solvent.runtime.pallets.tasks.accounting import fine_worker
 from solvent.runtime.pallets.tasks.candidates import Candidates
 from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, TRAIN
 from solvent.runtime.pallets.tasks.inputs import has_data
-from solvent.runtime.pallets.tasks.lifecycle import accept_by, drop_solver, finish, pass_on, penalise_solver, put_task
+from solvent.runtime.pallets.tasks.lifecycle import (
+    accept_by,
+    count_waited,
+    drop_solver,
+    finish,
+    pass_on,
+    penalise_solver,
+    put_task,
+    retry_after,
+)
 from solvent.runtime.pallets.tasks.minimum_prices import least_solver_price
 from solvent.runtime.pallets.tasks.pool import count_towards_floor, draw_budget
 from solvent.runtime.pallets.tasks.reserves import reservation_of, reserves_of
@@ -31,6 +40,7 @@ from solvent.runtime.pallets.tasks.storage import (
     EXPIRED,
     LOOKS,
     PALLET,
+    PASSED,
     POOLED,
     RETRIES,
     TASKS,
@@ -47,6 +57,7 @@ from solvent.runtime.pallets.tasks.storage import (
     Turn,
     requirements_of,
 )
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.pallets.workers.storage import GAS
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
@@ -81,7 +92,7 @@ def process_looks(ctx: Context) -> None:
     for item in LOOKS.drain(ctx, LOOKS_PER_BLOCK, market.deadline_weight):
         ctx.consume(CALLS["tasks.look"])
         if ctx.clock < item.deadline and item.limit < workers.lowest_ask(ctx, item.role):
-            retry_at = ctx.clock + retry_after(market, ctx.clock - item.pooled)
+            retry_at = ctx.clock + retry_after(market, count_waited(ctx, item.pooled))
             LOOKS.schedule(ctx.state, min(max(ctx.number, retry_at), item.deadline), item)
         else:
             TURNS.schedule(ctx.state, ctx.clock, Turn(task=item.task, turn=item.turn))
@@ -106,7 +117,7 @@ def process_turns(ctx: Context) -> None:
         if task.status == ASSIGNED:
             _on_acceptance_missed(ctx, item.task, task, market)
         elif task.status == TRAINING:
-            on_training_missed(ctx, item.task, task, TRAIN.missed)
+            _on_training_deadline(ctx, item.task, task)
     weight_left = market.deadline_weight - (ctx.weight - weight_before)
     if weight_left > 0:
         _retry(ctx, market, weight_left)
@@ -116,20 +127,28 @@ def _on_acceptance_missed(ctx: Context, task_id: bytes, task: Task, market: Mark
     """Fine and replace a solver that neither accepted nor declined in time."""
     task, fine = penalise_solver(ctx, task, ACCEPT_TASK.parts(market))
     ctx.deposit(AcceptanceMissed(task=task_id, solver=task.solver, penalty=fine))
-    if blobs.status(ctx.state, task_id) == blobs.PLACED:
-        # Holders have the data, so only the solver is at fault. If this used up an attempt, rivals could make a task
-        # fail by ignoring it.
-        pass_on(ctx, task, ACCEPT_TASK.missed)
+    pass_on(ctx, task, ACCEPT_TASK.missed, may_return=True)
+
+
+def _on_training_deadline(ctx: Context, task_id: bytes, task: Task) -> None:
+    """Give a solver the time for which it was away, or else replace it."""
+    deadline = presence.extend_deadline(ctx, task.solver, task_id)
+    if deadline is None:
+        on_training_missed(ctx, task_id, task, TRAIN.missed)
     else:
-        drop_solver(ctx, task, ACCEPT_TASK.missed)
+        put_task(ctx.state, task, deadline)
 
 
 def on_training_missed(ctx: Context, task_id: bytes, task: Task, reason: str) -> None:
-    """Fine and drop a solver that registered no proof in time, or fell silent."""
+    """Fine and replace a solver that registered no proof in time, or fell silent. One that is away uses no attempt."""
     market = workers.parameters(ctx.state)
+    is_away = presence.is_overdue(ctx.state, task.solver, workers.SOLVER)
     task, fine = fine_worker(ctx, task, task.solver, TRAIN.parts(market), repays=True)
     ctx.deposit(TrainingMissed(task=task_id, solver=task.solver, penalty=fine))
-    drop_solver(ctx, task, reason)
+    if is_away:
+        pass_on(ctx, task, reason, may_return=True)
+    else:
+        drop_solver(ctx, task, reason)
 
 
 def _retry(ctx: Context, market: MarketParameters, weight: int) -> None:
@@ -139,11 +158,6 @@ def _retry(ctx: Context, market: MarketParameters, weight: int) -> None:
         task = TASKS.get(ctx.state, item.task)
         if task is not None and task.turn == item.turn:
             _look_for_worker(ctx, Turn(task=item.task, turn=item.turn), task, market)
-
-
-def retry_after(market: MarketParameters, waited: int) -> int:
-    """Return the blocks until the next attempt. The backoff grows, so that unwanted tasks cost the chain little."""
-    return market.retry_blocks + waited // 16
 
 
 def next_draw(ctx: Context, market: MarketParameters, waited: int) -> int:
@@ -183,7 +197,7 @@ def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParamet
         if randomness is not None and DRAWS[task.status](ctx, item.task, task, randomness):
             DRAWABLE.delete(state, item.task)
         else:
-            next_since = min(next_draw(ctx, market, ctx.clock - task.pooled), task.deadline - 1)
+            next_since = min(next_draw(ctx, market, count_waited(ctx, task.pooled)), task.deadline - 1)
             _draw_later(ctx, item.task, task, next_since, RETRIES)
 
 
@@ -193,7 +207,9 @@ def _wait_until(ctx: Context, task_id: bytes, task: Task, data_status: str) -> i
     if data_status != blobs.PLACED:
         placement = blobs.PLACEMENTS.get(state, task_id)
         committee_draw = system.beacon_due(state, placement.since if placement else ctx.clock)
-        return max(committee_draw, ctx.clock + max(retry_after(workers.parameters(state), ctx.clock - task.pooled), 1))
+        return max(
+            committee_draw, ctx.clock + max(retry_after(workers.parameters(state), count_waited(ctx, task.pooled)), 1)
+        )
     if not DRAWABLE.contains(state, task_id):
         return 0
     if ctx.clock < system.beacon_due(state, task.since):
@@ -212,7 +228,7 @@ def _draw_later(ctx: Context, task_id: bytes, task: Task, since: int, queue: Dea
     needed_verifiers = find_needed_verifiers(ctx, task) if is_checked_now else ()
     if needed_verifiers is None:
         DRAWABLE.delete(state, task_id)
-        look_at = max(look_at, ctx.clock + retry_after(workers.parameters(state), ctx.clock - task.pooled))
+        look_at = max(look_at, ctx.clock + retry_after(workers.parameters(state), count_waited(ctx, task.pooled)))
         put_task(state, task, task.deadline, look_at, RETRIES)
     else:
         DRAWABLE.put(state, task_id, needed_verifiers)
@@ -224,8 +240,11 @@ def _draw_solver(ctx: Context, task_id: bytes, task: Task, randomness: bytes) ->
     needed = find_needed_verifiers(ctx, task) if system.has_one_author(ctx.state) else DRAWABLE.get(ctx.state, task_id)
     if needed is None:
         return False
-    solvers = find_solvers(ctx, task, needed)
+    passed = PASSED.get(ctx.state, task_id) or ()
+    solvers = find_solvers(ctx, task, (*needed, *passed))
     choice = solvers.auction(randomness)
+    if choice is None and passed:
+        choice = find_solvers(ctx, task, needed).auction(randomness)
     if choice is None:
         return False
     reservation = reservation_of(ctx.state, task, workers.SOLVER)
@@ -281,9 +300,9 @@ def _least_price(state: State, task: Task) -> int:
     return least_solver_price(task.estimate, prices, multiplier, reserves_of(state, task).demands)
 
 
-def find_solvers(ctx: Context, task: Task, verifiers: tuple[bytes, ...]) -> Candidates:
-    """Return the solvers that have no other role on the task, and are none of these ``verifiers``."""
-    barred = (task.submitter, *task.excluded, *task.reviewers, *verifiers)
+def find_solvers(ctx: Context, task: Task, others: tuple[bytes, ...]) -> Candidates:
+    """Return the solvers that have no other role on the task, and are none of these ``others``."""
+    barred = (task.submitter, *task.excluded, *task.reviewers, *others)
     return Candidates(ctx, task, workers.SOLVER, task.since, reservation_of(ctx.state, task, workers.SOLVER), barred)
 
 

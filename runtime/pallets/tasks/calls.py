@@ -13,10 +13,11 @@ from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, blobs, groups, system, workers
 from solvent.runtime.pallets.tasks.accounting import escrow_reason, fee_of, pay
 from solvent.runtime.pallets.tasks.assignment import is_being_drawn, require_market_capacity, weigh_draw_check
-from solvent.runtime.pallets.tasks.duties import TRAIN
+from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, TRAIN
 from solvent.runtime.pallets.tasks.lifecycle import (
     enter_pool,
     finish,
+    lacks_data,
     pass_on,
     put_task,
     require_status,
@@ -325,7 +326,7 @@ def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
     task = require_task(ctx.state, args.task)
     require_status(task, ASSIGNED)
     require_solver(task, origin)
-    pass_on(ctx, task, "declined")
+    pass_on(ctx, task, "declined", may_return=lacks_data(ctx, ACCEPT_TASK, task.deadline))
 
 
 @PALLET.call(weight=CALLS["tasks.heartbeat"])

@@ -10,11 +10,19 @@ from solvent.runtime.pallets import groups, system, workers
 from solvent.runtime.pallets.tasks.accounting import predates_upgrade
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job, Reason
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
-from solvent.runtime.pallets.tasks.pool import COUNTED, Pool, Portion, build_pool, compute_required_stake, sample_stakes
+from solvent.runtime.pallets.tasks.pool import (
+    COUNTED,
+    USED_UP,
+    Pool,
+    Portion,
+    build_pool,
+    compute_required_stake,
+    sample_stakes,
+)
 from solvent.runtime.pallets.tasks.required_version import needs_slashable_solver, required_version_of
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.spec import TOLERANT, compute_task_id
-from solvent.runtime.pallets.tasks.storage import Task, options_of
+from solvent.runtime.pallets.tasks.storage import Task, options_of, requirements_of
 from solvent.runtime.pallets.workers import consent, presence
 from solvent.runtime.pallets.workers.auction import draw_solver
 from solvent.runtime.pallets.workers.bonds import roster_size
@@ -56,15 +64,15 @@ class Candidates:
         return self._stakes.draw(self._ctx, randomness, count, self.qualifies, self._job.price_limit)
 
     def seek_present(self, count: int, seen_since: int) -> bool:
-        """Return whether ``count`` workers qualify, are not overdue, and were seen since that clock height. If not,
-        call the roll of those that were not seen. Workers that send no renewals cannot answer, and always count."""
+        """Return whether ``count`` workers qualify and were seen since that clock height. If not, call the roll of
+        those that were not seen. Workers that send no renewals cannot answer, and always count."""
         ctx = self._ctx
         role = self._job.role
         unseen = []
 
         def is_present(account: bytes) -> bool:
             ctx.consume(CALLS["sortition.candidate"])
-            if not self.qualifies(account) or presence.is_overdue(ctx.state, account, role):
+            if not self.qualifies(account):
                 return False
             last_seen = presence.last_seen(ctx.state, account, role) or 0
             if last_seen < seen_since and presence.is_renewing(ctx.state, account, role):
@@ -112,6 +120,8 @@ class Candidates:
                 reason = None
             else:
                 reason = self._eligibility.find_reason(worker)
+            if reason in USED_UP and presence.is_absent(state, account, role):
+                reason = Reason.ABSENT
             return Portion(reason=reason, stake=worker.bond if stake is None else stake, verifiers=verifiers)
 
         def judge_sample() -> Iterator[Portion]:
@@ -127,9 +137,10 @@ class Candidates:
         return build_pool(portions, sampled=True)
 
     def required_stake(self, pool: Pool) -> int:
-        """Return the stake that the task waits for, given the present ``pool``. For hooks and dry runs."""
-        task_id = compute_task_id(self._task.spec)
-        return compute_required_stake(self._eligibility, task_id, pool, self._ctx.consume_normal)
+        """Return the stake that the task waits for, given the present ``pool``."""
+        return compute_required_stake(
+            requirements_of(self._ctx.state, compute_task_id(self._task.spec)).pool_stake, pool
+        )
 
     def _count_unlisted(self) -> Portion:
         """Return the stake of the workers that are not on a private task's allowlist."""

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from solvent.runtime.pallets import groups, system, workers
 from solvent.runtime.pallets.tasks.footprints import Footprint, fits_limits
 from solvent.runtime.pallets.tasks.spec import Options
-from solvent.runtime.pallets.workers import consent
+from solvent.runtime.pallets.workers import consent, presence
 from solvent.runtime.pallets.workers.storage import GAS
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
@@ -28,8 +28,8 @@ class Reason(StrEnum):
     """The task is private, and does not list it."""
     PRICE = "price"
     """It asks more than the task's price limit."""
-    PAUSED = "paused"
-    """Its ask is paused."""
+    ABSENT = "paused"
+    """Its ask is paused, or its renewal is overdue (`workers.presence`)."""
     VERSION = "version"
     """It has not declared the runtime version that the task needs."""
     FOOTPRINT = "footprint"
@@ -129,7 +129,7 @@ class Eligibility:
         obstacles = (
             (Reason.ALLOWLIST, job.allowlist is not None and account not in job.allowlist),
             (Reason.PRICE, worker.price > job.price_limit),
-            (Reason.PAUSED, worker.capacity == 0),
+            (Reason.ABSENT, presence.is_absent(self.state, account, job.role)),
             (Reason.VERSION, version < job.rules),
             (Reason.FOOTPRINT, not fits_limits(self.state, job.footprint, account, job.role)),
             (Reason.WINDOW, job.options.challenge_blocks > (terms.longest_window if terms else 0)),

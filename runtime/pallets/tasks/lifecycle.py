@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from solvent.runtime.codec import replace
 from solvent.runtime.deadlines import DeadlineQueue
-from solvent.runtime.market_parameters import parts_of
+from solvent.runtime.market_parameters import MarketParameters, parts_of
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups, system, treasury, workers
 from solvent.runtime.pallets.tasks.accounting import (
@@ -33,6 +33,7 @@ from solvent.runtime.pallets.tasks.storage import (
     FAILED,
     LOCATIONS,
     LOOKS,
+    PASSED,
     POOLED,
     PROFILING,
     PROGRESS,
@@ -59,10 +60,15 @@ from solvent.runtime.pallets.tasks.storage import (
 )
 from solvent.runtime.pallets.tasks.terms import terms_of
 from solvent.runtime.pallets.tasks.window import compute_window_pay
+from solvent.runtime.parameters import Parameters, week_blocks
 from solvent.runtime.state import State
 
+Line = Callable[[Context, Task, str, bool], Task]
+"""`enter_pool` or `seek_profile`."""
 MOST_DECLINED = 64
-"""A task that is passed on expires if its ``excluded`` and ``reviewers`` have this many accounts together."""
+"""A task that is declined expires if it has this many ``excluded`` and ``reviewers``, without those in `PASSED`."""
+MOST_PASSED = 64
+"""The most workers in a task's `PASSED`. Beyond that, the earliest counts as new again."""
 
 
 def require_task(state: State, task: bytes) -> Task:
@@ -84,6 +90,34 @@ def accept_by(ctx: Context, task: Task, duty: Duty) -> int:
     start_bytes = sum(item.size for item in STARTS.get(ctx.state, compute_task_id(task.spec)) or ())
     network = system.parameters(ctx.state)
     return ctx.clock + duty.blocks(network) + data_blocks(task.spec, start_bytes, carried_bytes(network.block))
+
+
+def lacks_data(ctx: Context, duty: Duty, deadline: int) -> bool:
+    """Return whether a worker that declines now has waited for the job's data, for half of its time to accept.
+
+    One that cannot do the job declines at once, and is not asked again.
+    """
+    return ctx.clock >= deadline - duty.blocks(system.parameters(ctx.state)) // 2
+
+
+def pool_lifetime(network: Parameters) -> int:
+    """Return the blocks for which a task waits for a worker: a week, where blocks measure time."""
+    if network.block.instant_finality:
+        return network.market.pool_blocks
+    return max(network.market.pool_blocks, week_blocks(network))
+
+
+def retry_after(market: MarketParameters, waited: int) -> int:
+    """Return the blocks until the next attempt. The backoff grows, so that unwanted tasks cost the chain little."""
+    return market.retry_blocks + waited // 16
+
+
+def count_waited(ctx: Context, pooled: int) -> int:
+    """Return how much of a task's wait since block ``pooled`` counts for its backoff.
+
+    It ends at ``pool_blocks``, so that a worker which is on for some hours a day meets a draw.
+    """
+    return min(ctx.clock - pooled, workers.parameters(ctx.state).pool_blocks)
 
 
 def put_task(
@@ -113,45 +147,71 @@ def put_task(
     return changed
 
 
-def seek_profile(ctx: Context, task: Task, reason: str) -> Task:
+def seek_profile(ctx: Context, task: Task, reason: str, goes_on: bool = False) -> Task:
     """Let a tolerant task wait for a verifier that measures its noise, before any solver may be drawn."""
-    waiting = _queue_for_draw(ctx, replace(task, status=PROFILING, price=task.spec.price_limit))
+    waiting = _queue_for_draw(ctx, replace(task, status=PROFILING, price=task.spec.price_limit), goes_on)
     ctx.deposit(ProfileSought(task=compute_task_id(task.spec), reason=reason, deadline=waiting.deadline))
     return waiting
 
 
-def enter_pool(ctx: Context, task: Task, reason: str) -> Task:
+def enter_pool(ctx: Context, task: Task, reason: str, goes_on: bool = False) -> Task:
     """Let a task wait for a solver, and discard the progress that an earlier one reported."""
     task_id = compute_task_id(task.spec)
     PROGRESS.delete(ctx.state, task_id)
     CURVES.delete(ctx.state, task_id)
-    waiting = _queue_for_draw(ctx, replace(task, status=POOLED, solver=b"", price=0))
+    waiting = _queue_for_draw(ctx, replace(task, status=POOLED, solver=b"", price=0), goes_on)
     ctx.deposit(Pooled(task=task_id, attempt=task.attempt, reason=reason, deadline=waiting.deadline))
     return waiting
 
 
-def wait_again(ctx: Context, task: Task, line: Callable[[Context, Task, str], Task], reason: str) -> Task:
-    """Requeue a task that a worker has passed on, or let it expire after `MOST_DECLINED` workers.
+def _queue_for_draw(ctx: Context, task: Task, goes_on: bool) -> Task:
+    """Queue a task for a draw, and start the time after which it expires.
+
+    :param goes_on: whether its earlier wait goes on instead. Workers can pass a task over again and again, so that must
+        not prolong its life, and from the second time on it backs off like a draw that finds nobody.
+    """
+    task_id = compute_task_id(task.spec)
+    network = system.parameters(ctx.state)
+    if system.has_one_author(ctx.state):
+        # A single author chooses every beacon anyway, so the beacon of this block will do.
+        DRAWABLE.put(ctx.state, task_id, ())
+    # Counted from the block number: the time begins when the clock, which may be far behind, reaches this block.
+    pooled = task.pooled if goes_on else ctx.number
+    deadline = max(pooled + pool_lifetime(network), ctx.number + 1)
+    look = ctx.number
+    if goes_on and PASSED.contains(ctx.state, task_id):
+        look = max(look, ctx.clock + retry_after(network.market, count_waited(ctx, pooled)))
+    return put_task(ctx.state, replace(task, since=ctx.number, pooled=pooled), deadline, look)
+
+
+def wait_again(ctx: Context, task: Task, who: bytes, line: Line, reason: str) -> Task:
+    """Requeue a task that a worker has declined for good, or let it expire after `MOST_DECLINED` such workers.
 
     Expiry costs the submitter the listing fee, and rivals need that many bonds to cause it.
-
-    :param line: `enter_pool` or `seek_profile`.
     """
-    if len(task.excluded) + len(task.reviewers) < MOST_DECLINED:
-        return line(ctx, task, reason)
+    task_id = compute_task_id(task.spec)
+    passed = _list_passed(ctx.state, task_id, who)
+    if passed:
+        PASSED.put(ctx.state, task_id, passed)
+    else:
+        PASSED.delete(ctx.state, task_id)
+    if sum(account not in passed for account in (*task.excluded, *task.reviewers)) < MOST_DECLINED:
+        return line(ctx, task, reason, False)
     expired, refund = finish(ctx, task, EXPIRED)
-    ctx.deposit(Expired(task=compute_task_id(task.spec), refund=refund))
+    ctx.deposit(Expired(task=task_id, refund=refund))
     return expired
 
 
-def _queue_for_draw(ctx: Context, task: Task) -> Task:
-    """Queue a task for a draw, and start the time after which it expires."""
-    if system.has_one_author(ctx.state):
-        # A single author chooses every beacon anyway, so the beacon of this block will do.
-        DRAWABLE.put(ctx.state, compute_task_id(task.spec), ())
-    # Counted from the block number: the time begins when the clock, which may be far behind, reaches this block.
-    deadline = ctx.number + workers.parameters(ctx.state).pool_blocks
-    return put_task(ctx.state, replace(task, since=ctx.number, pooled=ctx.number), deadline, look=ctx.number)
+def pass_over(ctx: Context, task: Task, who: bytes, line: Line, reason: str) -> Task:
+    """Requeue a task whose worker was away or lacked the data. It may be drawn again if nobody else qualifies."""
+    task_id = compute_task_id(task.spec)
+    waiting = line(ctx, task, reason, task.status != TRAINING)
+    PASSED.put(ctx.state, task_id, (*_list_passed(ctx.state, task_id, who), who)[-MOST_PASSED:])
+    return waiting
+
+
+def _list_passed(state: State, task_id: bytes, but: bytes) -> tuple[bytes, ...]:
+    return tuple(account for account in PASSED.get(state, task_id) or () if account != but)
 
 
 def drop_solver(ctx: Context, task: Task, reason: str) -> Task:
@@ -163,11 +223,18 @@ def drop_solver(ctx: Context, task: Task, reason: str) -> Task:
     return enter_pool(ctx, changed, reason)
 
 
-def pass_on(ctx: Context, task: Task, reason: str) -> Task:
-    """Exclude a solver that has not accepted, and draw another. This does not count as an attempt."""
+def pass_on(ctx: Context, task: Task, reason: str, may_return: bool) -> Task:
+    """Unlock a solver that has no proof, and draw another. This does not count as an attempt.
+
+    The next solver gets the same `Task.attempt`, under which only proofs store anything.
+
+    :param may_return: whether it was away or lacked the data. Otherwise it is excluded.
+    """
     workers.unlock(ctx, task.solver, compute_task_id(task.spec))
-    changed = replace(task, attempt=task.attempt - 1, excluded=(*task.excluded, task.solver))
-    return wait_again(ctx, changed, enter_pool, reason)
+    changed = replace(task, attempt=task.attempt - 1)
+    if may_return:
+        return pass_over(ctx, changed, task.solver, enter_pool, reason)
+    return wait_again(ctx, replace(changed, excluded=(*task.excluded, task.solver)), task.solver, enter_pool, reason)
 
 
 def penalise_solver(ctx: Context, task: Task, parts: int) -> tuple[Task, int]:
@@ -195,7 +262,7 @@ def finish(ctx: Context, task: Task, status: str) -> tuple[Task, int]:
     if status in (CANCELLED, EXPIRED):
         task = pay_for_room(ctx, task_id, task)
     blobs.release(ctx, task_id)
-    for stored in (DRAWABLE, LOCATIONS, STARTS):
+    for stored in (DRAWABLE, LOCATIONS, PASSED, STARTS):
         stored.delete(ctx.state, task_id)
     refund = task.escrow
     task = pay(ctx, task, task.submitter, PaymentRole.REFUND, refund)

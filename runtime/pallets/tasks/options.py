@@ -10,7 +10,7 @@ from solvent.runtime.pallets.tasks.lifecycle import require_task
 from solvent.runtime.pallets.tasks.private import SubmitFor, enter_private, weigh_private
 from solvent.runtime.pallets.tasks.programs import check_bytes, weigh_schedules
 from solvent.runtime.pallets.tasks.spec import Options
-from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, PALLET, REQUIRED_AT, REQUIREMENTS, Requirements
+from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, PALLET, REQUIREMENTS, Requirements
 from solvent.runtime.vm.check import looks_deep
 from solvent.runtime.weights import CALLS
 
@@ -93,7 +93,6 @@ def submit_with_frozen(ctx: Context, origin: AccountId, args: SubmitWithFrozen) 
 def _store_requirements(ctx: Context, task_id: bytes, requirements: Requirements) -> None:
     if requirements != NO_REQUIREMENTS:
         REQUIREMENTS.put(ctx.state, task_id, requirements)
-        REQUIRED_AT.put(ctx.state, task_id, ctx.number)
 
 
 def _enter(ctx: Context, origin: bytes, submission: SubmitCounted | SubmitFor, options: Options) -> bytes:

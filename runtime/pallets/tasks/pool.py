@@ -6,16 +6,15 @@ can leave a small stake alone in it. So an estimate shows the pool, and the chai
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from solvent.runtime.codec import U32, U63, Record, replace
+from solvent.runtime.codec import U32, U63, Record
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Reason
-from solvent.runtime.pallets.tasks.storage import REQUIRED_AT, requirements_of
-from solvent.runtime.pallets.workers import consent, presence
+from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.bonds import roster_size
 from solvent.runtime.sortition import Stakes
 from solvent.runtime.state import State
@@ -25,6 +24,8 @@ COUNTED = 256
 """The most verifiers that a block looks at for one pool. With more of them, it takes a sample of this size."""
 POOLS_PER_BLOCK = 3
 """The pools that a queue may count in a block besides its ``deadline_weight``, so that draws keep their rate."""
+USED_UP = (Reason.ROLE, Reason.REPLACED)
+"""The reasons of verifiers that the task itself has used up, such as its solver."""
 
 
 class Exclusion(Record):
@@ -158,57 +159,25 @@ def compute_floor(bonds: Sequence[int]) -> int:
 def count_towards_floor(pool: Pool) -> int:
     """Return the stake that counts towards a task's ``pool_stake``.
 
-    Verifiers that the task itself has used up count, such as its solver: the estimate could not know them, and waiting
-    does not bring them back.
+    Verifiers that are `USED_UP` count unless they are absent: the estimate could not know them, and waiting does not
+    bring them back.
     """
-    return pool.stake + pool.excluded_for(Reason.ROLE).stake + pool.excluded_for(Reason.REPLACED).stake
+    return pool.stake + sum(pool.excluded_for(reason).stake for reason in USED_UP)
 
 
-def compute_required_stake(
-    eligibility: Eligibility, task_id: bytes, pool: Pool, consume: Callable[[int], None] = lambda weight: None
-) -> int:
-    """Return the stake that a task waits for: its ``pool_stake``, less that of verifiers that have lapsed since.
+def count_present(pool: Pool) -> int:
+    """Return the stake that will count towards a task's ``pool_stake`` without anybody's return."""
+    return count_towards_floor(pool) + sum(pool.excluded_for(reason).stake for reason in (Reason.BUSY, Reason.CHANGED))
+
+
+def compute_required_stake(pool_stake: int, pool: Pool) -> int:
+    """Return the stake that a task waits for: its ``pool_stake``, less that of absent verifiers.
 
     A task that required half of its pool still requires half of what is left, including busy verifiers. Otherwise a
-    cheat could occupy everybody but its accomplice, and have the lapsed stake make up for them.
-
-    :param consume: charges a block for the work.
+    cheat could occupy everybody but its accomplice, and have the absent stake make up for them.
     """
-    state = eligibility.state
-    required = requirements_of(state, task_id).pool_stake
-    if not required or not pool.excluded_for(Reason.PAUSED).stake or roster_size(state, workers.VERIFIER) > COUNTED:
-        return required
-    submitted = REQUIRED_AT.get(state, task_id)
-    if submitted is None:  # it predates runtime version 7, and its submitter was promised the wait
-        return required
-    lapsed = _sum_lapsed(eligibility, submitted, consume)
     remaining = pool.stake + pool.excluded_for(Reason.BUSY).stake
-    # Verifiers that joined after the submission lapse too, so `lapsed` does not tell how much of the pool is left.
-    half_of_remaining = min(remaining // 2, required)
-    return max(required - lapsed, half_of_remaining)
-
-
-def _sum_lapsed(eligibility: Eligibility, submitted: int, consume: Callable[[int], None]) -> int:
-    """Return the stake of the verifiers that had an ask at block ``submitted`` or later, suit the job, and have lapsed.
-
-    Those that send no renewals do not count: they lapse while they are online, at times that a cheat can foresee.
-    """
-    state = eligibility.state
-    lapsed = 0
-    for account in workers.roster(state, workers.VERIFIER):
-        consume(CALLS["workers.ask"])
-        key = (account, workers.VERIFIER)
-        paused = consent.PAUSED.get(state, key)
-        if paused is None or paused < submitted:
-            continue
-        consume(CALLS["tasks.lapsed_verifier"])
-        if not presence.has_lapsed(state, *key) or not presence.is_renewing(state, *key):
-            continue
-        worker = workers.require_worker(state, *key)
-        resumed = replace(worker, capacity=len(worker.jobs) + 1)
-        if eligibility.find_reason(resumed) in (None, Reason.BUSY):
-            lapsed += worker.bond
-    return lapsed
+    return max(pool_stake - pool.excluded_for(Reason.ABSENT).stake, min(remaining // 2, pool_stake))
 
 
 def estimate_pool(eligibility: Eligibility, wait_blocks: int, has_holders: bool) -> PoolEstimate:

@@ -1,7 +1,7 @@
 """Replacing a solver that falls silent while it trains (`workers.presence`), at the fine for a missed proof.
 
-It keeps the task until its deadline if nobody else could train it, or in the last attempt. An outage would otherwise
-end a task that its solver could still finish.
+It keeps the task until its deadline if nobody else could train it. An outage would otherwise cost it a fine for a task
+that waits for its return anyway.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from solvent.runtime.pallets.tasks.assignment import find_needed_verifiers, find
 from solvent.runtime.pallets.tasks.candidates import build_dry_run
 from solvent.runtime.pallets.tasks.inputs import has_data
 from solvent.runtime.pallets.tasks.storage import PALLET, TASKS, TRAINING, Task
-from solvent.runtime.pallets.workers import leases, presence
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.pallets.workers.presence import Silence, SilenceCheck
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
@@ -40,8 +40,7 @@ def replace_silent_solvers(ctx: Context) -> None:
             continue
         silence = find_silence(ctx.state, check.task)
         if presence.decide_replacement(ctx.clock, silence, partial(_seek_replacement, ctx, check.task, task)):
-            ctx.consume(CALLS["tasks.deadline"] + CALLS["workers.lease"])
-            leases.lapse(ctx, task.solver, workers.SOLVER)
+            ctx.consume(CALLS["tasks.deadline"])
             on_training_missed(ctx, check.task, task, presence.FELL_SILENT)
         else:
             presence.schedule_check(ctx, SILENCE_CHECKS, check)
@@ -58,8 +57,7 @@ def find_silence(state: State, task_id: bytes) -> Silence | None:
     task = _find_training(state, task_id)
     if task is None:
         return None
-    has_attempts_left = task.attempt < workers.parameters(state).maximum_attempts
-    return presence.find_silence(state, task.solver, task_id, task.deadline, has_attempts_left)
+    return presence.find_silence(state, task.solver, task_id, task.deadline, is_replaceable=True)
 
 
 def has_replacement(state: State, task_id: bytes) -> bool:
@@ -80,10 +78,10 @@ def _seek_replacement(ctx: Context, task_id: bytes, task: Task, seen_since: int)
     """
     if not has_data(ctx.state, task_id):
         return False
-    pooled = replace(task, since=ctx.number, excluded=(*task.excluded, task.solver))
-    if not find_solvers(ctx, pooled, ()).seek_present(1, seen_since):  # first, since counting the pool costs more
+    pooled = replace(task, since=ctx.number)
+    if not find_solvers(ctx, pooled, (task.solver,)).seek_present(1, seen_since):  # first: counting a pool costs more
         return False
     verifiers = find_needed_verifiers(ctx, pooled)
     if verifiers is None:
         return False
-    return not verifiers or find_solvers(ctx, pooled, verifiers).seek_present(1, seen_since)
+    return not verifiers or find_solvers(ctx, pooled, (task.solver, *verifiers)).seek_present(1, seen_since)

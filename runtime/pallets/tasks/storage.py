@@ -44,7 +44,7 @@ class TaskStatus(StrEnum):
     CANCELLED = "cancelled"
     """The submitter cancelled it, or holders did not sign for its data."""
     EXPIRED = "expired"
-    """No worker was drawn in time, or too many of the drawn workers declined the job or dropped out."""
+    """No worker was drawn in time, or too many of the drawn workers declined the job."""
 
 
 PROFILING, POOLED, ASSIGNED, TRAINING, PROVED, AUDITING, DISPUTED, SETTLED, FAILED, CANCELLED, EXPIRED = map(
@@ -116,7 +116,7 @@ class Task(Record):
     status: str
     """A value of `TaskStatus`."""
     attempt: U32
-    """The number of solvers drawn so far, without those that passed the task on (`lifecycle.pass_on`)."""
+    """The number of solvers drawn so far, without those that declined or were away (`lifecycle.pass_on`)."""
     turn: U32
     """A counter that `lifecycle.put_task` raises. A queued item with another turn is stale, and is ignored."""
     solver: bytes
@@ -130,7 +130,8 @@ class Task(Record):
     deadline: U63
     """The clock height at which the status times out; 0 if another pallet keeps the time, or the task is over."""
     excluded: tuple[AccountId, ...]
-    """Earlier solvers, and verifiers whose profile was refuted. They are never drawn for the task again."""
+    """Earlier solvers, but for those in `PASSED`, and verifiers whose profile was refuted. They are never drawn for the
+    task again."""
     reviewers: tuple[AccountId, ...]
     """Verifiers that were drawn for a profile or a void proof, and challengers that refuted either. They may not solve
     the task."""
@@ -141,7 +142,7 @@ class Task(Record):
     payments: tuple[Payment, ...]
     """What was paid for the task, in order. Pruning keeps only the rewards of challengers and whistleblowers."""
     slashes: tuple[Payment, ...]
-    """The fines and slashes of its workers, in order."""
+    """The fines and slashes of its workers, in order. After 128, further fines have only their events."""
 
 
 class Progress(Record):
@@ -209,8 +210,8 @@ class Requirements(Record):
     pool_stake: U63 = 0
     """The least stake that the task's pool, the verifiers that could be drawn for it, must have. The chain draws no
     solver while the pool has less. Once the solver has posted its proof, the chain checks again, and a shortage then
-    delays the draw of verifiers for a limited time (`proofs.pools`). Both checks can require less if verifiers have
-    lapsed since the submission (`pool.compute_required_stake`)."""
+    delays the draw of verifiers for a limited time (`proofs.pools`). Both checks require less while verifiers are
+    absent (`pool.compute_required_stake`)."""
     slashable: bool = False
     """Whether the submitter requires a solver that has declared runtime version 4 or later. Older solvers are not
     slashed for every checkpoint that they withhold."""
@@ -245,7 +246,10 @@ OPTIONS: Map[bytes, Options] = PALLET.map("options", Hash, Options)
 REQUIREMENTS: Map[bytes, Requirements] = PALLET.map("requirements", Hash, Requirements)
 """Task -> its requirements, if it has any (`requirements_of`)."""
 REQUIRED_AT: Map[bytes, int] = PALLET.map("required_at", Hash, U63)
-"""Task with requirements -> the block of its submission. Tasks from before runtime version 7 have no entry."""
+"""Written only by runtime version 7, and declared so that its entries are pruned."""
+PASSED: Map[bytes, tuple[bytes, ...]] = PALLET.map("passed", Hash, tuple[AccountId, ...])
+"""Task that is not over -> the latest workers that were away or lacked its data (`lifecycle.pass_over`). They are drawn
+for it only if nobody else qualifies."""
 PROGRESS: Map[bytes, Progress] = PALLET.map("progress", Hash, Progress)
 """Task -> its solver's latest heartbeat."""
 CURVES: Map[bytes, bytes] = PALLET.map("curves", Hash, Hash)
@@ -504,7 +508,7 @@ class Cancelled(Record):
 
 @PALLET.event
 class Expired(Record):
-    """The task expired: no worker was drawn in time, or too many of the drawn workers declined the job or dropped out.
+    """The task expired: no worker was drawn in time, or too many of the drawn workers declined the job.
 
     No worker is drawn if there is no solver, or there are too few verifiers, at the task's price limit.
     """

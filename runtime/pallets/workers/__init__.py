@@ -9,10 +9,9 @@ slashed, and a *reserve* for the costs of its duties. Other pallets decide when 
 Storage
 -------
 - By account and role: `WORKERS`, `UNBONDING`, the declared runtime version in `KNOWLEDGE`, `LIMITS`, `TERMS`,
-  `TOLERATES`, `PAUSED`,
-  `DOWNGRADED` and `LEASES`.
+  `TOLERATES`, `PAUSED`, `DOWNGRADED`, `LEASES` and `TIME_AWAY`.
 - By account and job: the stake in `LOCKS`, the reserve in `RESERVED`, unpaid fees in `TABS`, a solver's `GAS`,
-  and `WATCHES`.
+  `WATCHES` and `LEAVES`.
 - By role: the `ROSTER` of accounts, and the `STAKES` that draws go by.
 - The queue of `LEASE_CHECKS` with its index `NEXT_CHECKS`, and the sweep over the `UNLEASED` workers after the upgrade.
 - The block of the last `ROLL_CALL`.
@@ -25,8 +24,8 @@ Calls
 
 States
 ------
-A worker has no status field. It is *paused* while its capacity is 0, which its own ask, a missed acceptance
-(`consent`) or a lapse (`leases`) causes. Its tokens move as follows:
+A worker has no status field. It is *absent* while its renewal is overdue or its capacity is 0 (`presence`). Its own
+ask, a missed acceptance (`consent`) or an expired lease (`leases`) sets that capacity. Its tokens move as follows:
 
 ==========  ==========  ==================================================================================
 from        to          when

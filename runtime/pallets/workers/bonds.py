@@ -13,6 +13,7 @@ from solvent.runtime.pallets.workers.draws import Ask
 from solvent.runtime.pallets.workers.storage import (
     GAS,
     KNOWLEDGE,
+    LEAVES,
     LOCKS,
     PALLET,
     RESERVED,
@@ -289,6 +290,7 @@ def unlock(ctx: Context, who: bytes, job: bytes, completed: bool = False) -> Non
     RESERVED.delete(ctx.state, (who, job))
     GAS.delete(ctx.state, (who, job))
     WATCHES.delete(ctx.state, (who, job))
+    LEAVES.delete(ctx.state, (who, job))
     other_jobs = tuple(other for other in worker.jobs if other != job)
     completed_jobs = worker.completed + int(completed)
     put_worker(ctx.state, replace(worker, locked=worker.locked - total, jobs=other_jobs, completed=completed_jobs))

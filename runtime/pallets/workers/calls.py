@@ -6,7 +6,7 @@ from solvent.runtime.codec import U32, U63, AccountId, Record, replace
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances
-from solvent.runtime.pallets.workers import consent, leases, presence
+from solvent.runtime.pallets.workers import consent, leases
 from solvent.runtime.pallets.workers.bonds import (
     free_spare,
     put_worker,
@@ -22,6 +22,7 @@ from solvent.runtime.pallets.workers.storage import (
     MAXIMUM_CHUNKS,
     PALLET,
     ROLES,
+    TIME_AWAY,
     UNBONDING,
     WORKERS,
     AlreadyRegistered,
@@ -161,18 +162,19 @@ def register(ctx: Context, origin: AccountId, args: Register) -> None:
     ctx.deposit(Registered(account=origin, role=args.role, bond=args.bond, price=args.price, capacity=args.capacity))
 
 
-def _restores_lapsed_ask(state: State, origin: bytes, args: SetAsk) -> bool:
-    if not presence.has_lapsed(state, origin, args.role):
+def _resumes_paused_ask(state: State, origin: bytes, args: SetAsk) -> bool:
+    if not consent.PAUSED.contains(state, (origin, args.role)):
         return False
     worker = require_worker(state, origin, args.role)
     return worker.bond > 0 and args.price == worker.price and args.capacity > 0
 
 
-@PALLET.call(weight=CALLS["workers.set_ask"], operational=_restores_lapsed_ask, free=_restores_lapsed_ask)
+@PALLET.call(weight=CALLS["workers.set_ask"], operational=_resumes_paused_ask, free=_resumes_paused_ask)
 def set_ask(ctx: Context, origin: AccountId, args: SetAsk) -> None:
     """Change the standing ask.
 
-    Restoring a lapsed ask at its old price is free and operational, or a cheat could keep verifiers out with tips.
+    Resuming an ask that the chain has paused, at its old price, is free and operational. Otherwise a cheat could keep
+    verifiers out with tips.
     """
     worker = require_worker(ctx.state, origin, args.role)
     _require_ask(parameters(ctx.state), args.price, args.capacity)
@@ -285,6 +287,7 @@ def _prune(state: State, who: bytes, role: str) -> None:
         WORKERS.delete(state, (who, role))
         KNOWLEDGE.delete(state, (who, role))
         LEASES.delete(state, (who, role))
+        TIME_AWAY.delete(state, (who, role))
         LIMITS.delete(state, (who, role))
         consent.remove_terms(state, who, role)
 

@@ -21,7 +21,7 @@ from __future__ import annotations
 from solvent.runtime.codec import U63, AccountId, Record, replace
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets.workers.bonds import change_weight, put_worker, require_worker
-from solvent.runtime.pallets.workers.storage import KNOWLEDGE, PALLET, WORKERS, AskChanged, NotRegistered
+from solvent.runtime.pallets.workers.storage import KNOWLEDGE, LEASES, PALLET, WORKERS, AskChanged, NotRegistered
 from solvent.runtime.state import Map, State
 from solvent.runtime.weights import CALLS
 
@@ -81,7 +81,7 @@ TERMS: Map[tuple[bytes, str], Terms] = PALLET.map("terms", tuple[AccountId, str]
 TOLERATES: Map[tuple[bytes, str], int] = PALLET.map("tolerates", tuple[AccountId, str], U63)
 """Worker -> the block in which it opted in to tolerant tasks. Draws for them that go by an earlier block skip it."""
 PAUSED: Map[tuple[bytes, str], int] = PALLET.map("paused", tuple[AccountId, str], U63)
-"""Worker -> the block in which a missed acceptance or a lapse paused its ask. Its next ask removes the entry."""
+"""Worker -> the block in which the chain paused its ask (`pause`). Its next ask removes the entry."""
 DOWNGRADED: Map[tuple[bytes, str], int] = PALLET.map("downgraded", tuple[AccountId, str], U63)
 """Worker -> the last block in which it declared a version before `CONSENT_SINCE` in place of a later one."""
 
@@ -155,6 +155,9 @@ def pause(ctx: Context, who: bytes, role: str) -> None:
         ctx.consume(change_weight(ctx.state, role))
         put_worker(ctx.state, replace(worker, capacity=0))
         PAUSED.put(ctx.state, (who, role), ctx.number)
+        lease = LEASES.get(ctx.state, (who, role))
+        if lease is not None:
+            LEASES.put(ctx.state, (who, role), replace(lease, has_lapsed=True))
         ctx.deposit(AskChanged(account=who, role=role, price=worker.price, capacity=0))
 
 

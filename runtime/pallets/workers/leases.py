@@ -1,7 +1,8 @@
-"""Leases: an ask *lapses*, without a fine, unless its worker shows in time that it still runs.
+"""Leases: a worker shows in time that it still runs, or is absent (`presence`). That costs no fine.
 
-``renew``, ``register``, ``set_ask`` and ``declare`` all renew a lease. A lapse is the pause of `consent`, which takes
-the worker's stake out of the draws. Only a new ask ends it, and draws whose beacon is already fixed skip that ask.
+``renew``, ``register``, ``set_ask`` and ``declare`` all renew a lease. If it expires, the chain pauses the ask
+(`consent.pause`), so that draws no longer look at it. The worker then returns with a new ask, and before that with any
+renewal. Draws whose beacon is already fixed skip a worker that returns.
 
 Workers of runtime versions 4 to 6 send no ``renew``, but resume a paused ask, so they get a longer lease. Earlier ones
 get none. Nor does anybody on a chain with one author, whose blocks measure no time.
@@ -14,8 +15,8 @@ from solvent.runtime.deadlines import Cursor, DeadlineQueue
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.workers import consent, presence
-from solvent.runtime.pallets.workers.bonds import require_worker, roster_size
-from solvent.runtime.pallets.workers.storage import KNOWLEDGE, LEASES, PALLET, Knowledge, Lease, parameters
+from solvent.runtime.pallets.workers.bonds import put_worker, require_worker, roster_size
+from solvent.runtime.pallets.workers.storage import KNOWLEDGE, LEASES, PALLET, TIME_AWAY, Knowledge, Lease, parameters
 from solvent.runtime.random_draws import derive_number
 from solvent.runtime.state import Map, State
 from solvent.runtime.sweeps import Sweep
@@ -24,7 +25,7 @@ from solvent.runtime.weights import CALLS
 LEASE_BLOCKS = 1_800
 """The shortest lease."""
 LONG_LEASE_BLOCKS = 10_800
-"""The shortest lease of a worker that sends no ``renew``, and so lapses even while it is online."""
+"""The shortest lease of a worker that sends no ``renew``, and so is paused even while it is online."""
 LEASE_BLOCKS_PER_WORKER = 4
 """Leases grow with a role's roster, so that its idle workers together renew once in two blocks."""
 BUSY_BLOCKS = 100
@@ -66,7 +67,7 @@ def _is_due(state: State, origin: bytes, args: Renew) -> bool:
 
 @PALLET.call(weight=CALLS["workers.renew"], operational=_is_due, free=_is_due)
 def renew(ctx: Context, origin: AccountId, args: Renew) -> None:
-    """Keep an ask from lapsing, and jobs from going to other workers. It does not resume a paused ask.
+    """Stay in the draws, and keep jobs from going to other workers. It does not resume a paused ask.
 
     When it is due, it is free and operational, so that full blocks cannot keep it out. Before that it costs the fee.
     """
@@ -77,12 +78,21 @@ def renew(ctx: Context, origin: AccountId, args: Renew) -> None:
 def extend(ctx: Context, account: bytes, role: str) -> None:
     """Start a worker's lease again, on the terms of the version that it declares."""
     key = (account, role)
+    if presence.is_overdue(ctx.state, *key):
+        _note_return(ctx, account, role)
     lease = _build_lease(ctx, account, role)
     if lease is None:
         LEASES.delete(ctx.state, key)
         return
-    has_lapsed = presence.has_lapsed(ctx.state, *key) and consent.PAUSED.contains(ctx.state, key)
-    _put(ctx, account, role, replace(lease, has_lapsed=has_lapsed))
+    _put(ctx, account, role, replace(lease, has_lapsed=consent.PAUSED.contains(ctx.state, key)))
+
+
+def _note_return(ctx: Context, account: bytes, role: str) -> None:
+    """Count an overdue worker's time away, and keep it out of the draws whose beacon it may have seen."""
+    worker = require_worker(ctx.state, account, role)
+    if worker.jobs:
+        TIME_AWAY.put(ctx.state, (account, role), presence.count_time_away(ctx.state, account, role))
+    put_worker(ctx.state, replace(worker, since=ctx.number))
 
 
 def _build_lease(ctx: Context, account: bytes, role: str) -> Lease | None:
@@ -121,7 +131,7 @@ def _schedule(ctx: Context, check: LeaseCheck, lease: Lease) -> None:
 
 @PALLET.on_initialize
 def expire_leases(ctx: Context) -> None:
-    """Let the asks lapse whose leases have expired."""
+    """Pause the asks whose leases have expired."""
     state = ctx.state
     for check in LEASE_CHECKS.drain(ctx, parameters(state).deadlines_per_block, presence.queue_budget(state)):
         ctx.consume(CALLS["workers.lease"])
@@ -133,17 +143,7 @@ def expire_leases(ctx: Context) -> None:
         if ctx.clock < lease.expires:
             _schedule(ctx, check, lease)
         else:
-            lapse(ctx, check.account, check.role)
-
-
-def lapse(ctx: Context, account: bytes, role: str) -> None:
-    """Pause the ask of a worker whose lease has expired, or that loses a job for silence and would miss the next."""
-    key = (account, role)
-    lease = LEASES.get(ctx.state, key)
-    assert lease is not None  # only a worker with a lease can be silent
-    consent.pause(ctx, account, role)
-    # An ask that a missed acceptance has paused lapses too, but not one that its owner has paused.
-    LEASES.put(ctx.state, key, replace(lease, has_lapsed=consent.PAUSED.contains(ctx.state, key)))
+            consent.pause(ctx, check.account, check.role)
 
 
 @PALLET.on_upgrade(7)
@@ -158,7 +158,7 @@ def start_leases(state: State) -> None:
 def grant_first_leases(ctx: Context) -> None:
     """Give leases to some of the workers from before the upgrade.
 
-    Each is up to twice as long as usual. Otherwise all workers that send no ``renew`` would lapse together, for ever.
+    Each is up to twice as long as usual. Otherwise all workers that send no ``renew`` would always pause together.
     """
     for (account, role), _ in UNLEASED.take(ctx.state, SWEPT):
         ctx.consume(CALLS["workers.lease"])
@@ -172,7 +172,7 @@ def grant_first_leases(ctx: Context) -> None:
 
 @PALLET.check
 def check_leases(state: State) -> None:
-    """Check that leases end with their worker, that a lapsed ask is paused, and that every other ask can lapse."""
+    """Check that leases end with their worker, and that each tells of a paused ask, or can expire."""
     scheduled = sorted((check.account, check.role) for _, check in LEASE_CHECKS.pending(state))
     if scheduled != sorted(NEXT_CHECKS.keys(state)):
         raise InvariantBroken("the queue of leases does not have one item for each worker that awaits a check")
@@ -180,6 +180,6 @@ def check_leases(state: State) -> None:
         if not consent.can_resume(state, *key):
             raise InvariantBroken(f"{key} has a lease, and is no worker that can resume its ask")
         if lease.has_lapsed and not consent.PAUSED.contains(state, key):
-            raise InvariantBroken(f"the ask of {key} has lapsed, and is not paused")
+            raise InvariantBroken(f"the lease of {key} says that its ask is paused, and it is not")
         if require_worker(state, *key).capacity and not NEXT_CHECKS.contains(state, key):
-            raise InvariantBroken(f"the ask of {key} would never lapse: {lease}")
+            raise InvariantBroken(f"the lease of {key} would never expire: {lease}")

@@ -1,10 +1,12 @@
-"""Presence: what a worker's lease (`leases`) tells about whether its machine is on.
+"""Presence: whether a worker is there, and what its absence means for its jobs.
 
-The chain, workers and clients all ask here. Heights are those of `system.CLOCK`. There are no leases before runtime
-version 7 or on a chain with one author, so every reader returns None or False there.
+A worker is *absent* while its ask is paused or the renewal of its lease (`leases`) is overdue. It is not drawn, and no
+draw waits for its stake (`tasks.pool`). The chain, workers and clients all ask here. Heights are those of
+`system.CLOCK`. There are no leases on a chain with one author, so nobody is overdue there.
 
-A worker that computes for a job is *watched*. If it stays silent for too long, `tasks.silence` or `proofs.silence`
-replaces it. A renewal proves no work, so it never extends a job's deadline.
+A worker that computes for a job is *watched*. If it stays away for too long, `tasks.silence` or `proofs.silence`
+replaces it: after a day if it has made progress, and otherwise within the hour. Its time away is added to the job's
+deadline, up to a week in all. Time online is not, since a renewal proves no work.
 
 An idle worker renews too seldom to tell whether the same outage has hit it. So a *roll call* precedes a replacement:
 the renewals of some candidates become due, and only those that answer count.
@@ -19,7 +21,19 @@ from solvent.runtime.codec import U63, AccountId, Hash, Record, replace
 from solvent.runtime.deadlines import DeadlineQueue
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import system
-from solvent.runtime.pallets.workers.storage import LEASES, LOCKS, PALLET, WATCHES, WORKERS, Watch, parameters
+from solvent.runtime.pallets.workers.storage import (
+    LEASES,
+    LEAVES,
+    LOCKS,
+    PALLET,
+    TIME_AWAY,
+    WATCHES,
+    WORKERS,
+    Leave,
+    Watch,
+    parameters,
+)
+from solvent.runtime.parameters import day_blocks, week_blocks
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -28,7 +42,7 @@ SINCE = 7
 FELL_SILENT = "fell silent"
 """The reason that events give if a silent worker is replaced."""
 GRACE_BLOCKS = 50
-"""Blocks that a due renewal may take before its worker counts as silent."""
+"""Blocks that a due renewal may take before its worker counts as absent."""
 MISSED_RENEWALS = 3
 """No job is lost in less than so many renewal intervals, however short the network's deadlines are."""
 ROLL_CALL_BLOCKS = 100
@@ -88,10 +102,19 @@ def is_overdue(state: State, account: bytes, role: str) -> bool:
     return due is not None and system.CLOCK.get(state) >= due + GRACE_BLOCKS
 
 
-def has_lapsed(state: State, account: bytes, role: str) -> bool:
-    """Return whether an ask has lapsed, and has not been set since."""
+def is_absent(state: State, account: bytes, role: str) -> bool:
+    """Return whether a worker takes no jobs: it is overdue, or it or the chain has paused its ask."""
+    worker = WORKERS.get(state, (account, role))
+    return worker is None or not worker.capacity or is_overdue(state, account, role)
+
+
+def count_time_away(state: State, account: bytes, role: str) -> int:
+    """Return a worker's `TIME_AWAY` with the present absence, which began at most one interval before it was due."""
+    total = TIME_AWAY.get(state, (account, role)) or 0
     lease = LEASES.get(state, (account, role))
-    return lease is not None and lease.has_lapsed
+    if lease is None or not is_overdue(state, account, role):
+        return total
+    return total + system.CLOCK.get(state) - lease.due + lease.interval
 
 
 def is_renewing(state: State, account: bytes, role: str) -> bool:
@@ -132,12 +155,13 @@ def start_watch(
         return
     watch = Watch(role=role, began=ctx.clock, patience=patience)
     WATCHES.put(ctx.state, (account, task_id), watch)
+    LEAVES.put(ctx.state, (account, task_id), Leave(before=count_time_away(ctx.state, account, role)))
     schedule_check(ctx, queue, SilenceCheck(account=account, task=task_id, watch=watch))
 
 
 def schedule_check(ctx: Context, queue: DeadlineQueue[SilenceCheck], check: SilenceCheck) -> None:
     """Schedule a check for the roll call, or else for the replacement. If both are past, back off."""
-    since, until = _compute_allowance(ctx.state, check.account, check.watch)
+    since, until, _ = _compute_allowance(ctx.state, check.account, check.task, check.watch)
     backoff = max(RECHECK_BLOCKS, (ctx.clock - since) // 16)
     upcoming = (height for height in (until - ROLL_CALL_BLOCKS, until) if height > ctx.clock)
     queue.schedule(ctx.state, next(upcoming, ctx.clock + backoff), check)
@@ -161,10 +185,37 @@ def find_silence(state: State, account: bytes, task_id: bytes, deadline: int, is
     watch = WATCHES.get(state, (account, task_id))
     if watch is None or not is_overdue(state, account, watch.role):
         return None
-    since, until = _compute_allowance(state, account, watch)
+    since, until, _ = _compute_allowance(state, account, task_id, watch)
     if system.CLOCK.get(state) < since + GRACE_BLOCKS:  # it has only just begun
         return None
-    return Silence(since=since, replaceable_from=until if is_replaceable and until < deadline else None)
+    is_before_deadline = until < deadline + compute_extension(state, account, task_id)
+    return Silence(since=since, replaceable_from=until if is_replaceable and is_before_deadline else None)
+
+
+def compute_extension(state: State, account: bytes, task_id: bytes) -> int:
+    """Return the blocks that are still to be added to a job's deadline for its worker's time away.
+
+    An absence that has not ended counts only after progress, and then for as long as it may last.
+    """
+    watch = WATCHES.get(state, (account, task_id))
+    if watch is None:
+        return 0
+    away = _count_past_absences(state, account, task_id, watch)
+    allowance = _compute_allowance(state, account, task_id, watch)
+    if allowance.has_progress and is_overdue(state, account, watch.role):
+        away += allowance.until - allowance.since
+    leave = LEAVES.get(state, (account, task_id)) or Leave()
+    return max(min(away, week_blocks(system.parameters(state))) - leave.granted, 0)
+
+
+def extend_deadline(ctx: Context, account: bytes, task_id: bytes) -> int | None:
+    """Return the next deadline of a job whose deadline has come, or None if its worker has had all its time."""
+    extension = compute_extension(ctx.state, account, task_id)
+    if not extension:
+        return None
+    leave = LEAVES.get(ctx.state, (account, task_id)) or Leave()
+    LEAVES.put(ctx.state, (account, task_id), replace(leave, granted=leave.granted + extension))
+    return ctx.clock + extension
 
 
 def decide_replacement(clock: int, silence: Silence | None, seek: Callable[[int], bool]) -> bool:
@@ -182,17 +233,32 @@ def decide_replacement(clock: int, silence: Silence | None, seek: Callable[[int]
     return is_found and clock >= silence.replaceable_from
 
 
-def _compute_allowance(state: State, account: bytes, watch: Watch) -> tuple[int, int]:
-    """Return the clock heights from and until which a watched worker may be silent.
+class _Allowance(NamedTuple):
+    """The clock heights from and until which a watched worker may be silent."""
 
-    It may be away for as long as it had worked, since a replacement would take that long to get as far.
-    """
+    since: int
+    until: int
+    has_progress: bool
+    """Whether it has worked for longer than any worker may be silent."""
+
+
+def _compute_allowance(state: State, account: bytes, task_id: bytes, watch: Watch) -> _Allowance:
+    """Give a worker with progress a day, or as long as it has worked, which a replacement would need to get as far."""
     lease = LEASES.get(state, (account, watch.role))
     if lease is None:
-        return watch.began, watch.began + watch.patience
+        return _Allowance(watch.began, watch.began + watch.patience, has_progress=False)
     since = max(lease.renewed, watch.began)
-    worked = since - watch.began
-    return since, since + max(watch.patience, MISSED_RENEWALS * lease.interval, worked)
+    worked = since - watch.began - _count_past_absences(state, account, task_id, watch)
+    least = max(watch.patience, MISSED_RENEWALS * lease.interval)
+    if worked <= least:
+        return _Allowance(since, since + least, has_progress=False)
+    return _Allowance(since, since + max(day_blocks(system.parameters(state)), worked), has_progress=True)
+
+
+def _count_past_absences(state: State, account: bytes, task_id: bytes, watch: Watch) -> int:
+    """Return the blocks of the absences from which a worker has returned to this job."""
+    leave = LEAVES.get(state, (account, task_id)) or Leave()
+    return max((TIME_AWAY.get(state, (account, watch.role)) or 0) - leave.before, 0)
 
 
 @PALLET.check
@@ -202,3 +268,6 @@ def check_watches(state: State) -> None:
         job_lock = LOCKS.get(state, key)
         if job_lock is None or job_lock.role != watch.role:
             raise InvariantBroken(f"{key} is watched as a {watch.role}, and locks {job_lock}")
+    for key in LEAVES.keys(state):
+        if not WATCHES.contains(state, key):
+            raise InvariantBroken(f"{key} has a leave, and is not watched")

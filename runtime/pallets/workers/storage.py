@@ -127,7 +127,7 @@ class Lease(Record):
     interval: U63
     """The blocks between renewals while the worker has jobs; 0 if its release sends none."""
     has_lapsed: bool
-    """Whether the ask has lapsed, and has not been set since."""
+    """Whether the chain has paused the ask, and it has not been set since (`consent.pause`)."""
 
 
 class Watch(Record):
@@ -139,6 +139,15 @@ class Watch(Record):
     """The clock height at which it began to compute."""
     patience: U63
     """The blocks for which it may be silent, however little it has worked."""
+
+
+class Leave(Record):
+    """How a watched worker's time away counts towards one job (`presence.extend_deadline`)."""
+
+    before: U63 = 0
+    """Its `TIME_AWAY` when it began to compute."""
+    granted: U63 = 0
+    """The blocks that were added to the job's deadline."""
 
 
 # --- storage
@@ -167,6 +176,10 @@ LEASES: Map[tuple[bytes, str], Lease] = PALLET.map("leases", tuple[AccountId, st
 """(account, role) -> its lease. Without an entry, its ask never lapses."""
 WATCHES: Map[tuple[bytes, bytes], Watch] = PALLET.map("watches", tuple[AccountId, Hash], Watch)
 """(account, job) -> its watch. Without an entry, silence does not cost the job."""
+TIME_AWAY: Map[tuple[bytes, str], int] = PALLET.map("time_away", tuple[AccountId, str], U63)
+"""(account, role) -> the clock blocks of all absences from which it has returned to a job."""
+LEAVES: Map[tuple[bytes, bytes], Leave] = PALLET.map("leaves", tuple[AccountId, Hash], Leave)
+"""(account, job) -> the leave of a watched worker. Without an entry, both of its numbers are 0."""
 
 # --- events
 

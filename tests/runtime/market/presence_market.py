@@ -33,13 +33,19 @@ class PresenceMarket(MemoryChain):
         verifiers: int = 1,
         version: int = presence.SINCE,
         runtime: int = system.RULES_VERSION,
+        *,
+        day: int = 0,
+        spec: tasks.TaskSpec = LONG_TASK,
         **market: int,
     ) -> None:
+        """Start the chain. ``day`` is its `day_blocks`, if not the preset's."""
         rules = Rules.of(runtime)
         funds = dict.fromkeys(PEOPLE, 100 * BOND)
-        super().__init__(rules, rules.genesis("testnet", funds, parameters={**PARAMETERS, "market": market}))
+        parameters = {**PARAMETERS, "market": market, **({"disputes": {"clock_blocks": 7 * day}} if day else {})}
+        super().__init__(rules, rules.genesis("testnet", funds, parameters=parameters))
         self.online = [*SOLVERS[:solvers], *VERIFIERS[:verifiers]]
-        self.task_id = tasks.compute_task_id(LONG_TASK)
+        self.spec = spec
+        self.task_id = tasks.compute_task_id(spec)
         self.step((name, workers.Register(key_of(name)[1], BOND, PRICE, 8)) for name in self.online)
         self.step((name, workers.Declare(key_of(name)[1], version)) for name in self.online)
 
@@ -61,7 +67,7 @@ class PresenceMarket(MemoryChain):
         return lease
 
     def has_lapsed(self, name: str) -> bool:
-        return presence.has_lapsed(self.state, *key_of(name))
+        return self.lease(name).has_lapsed
 
     def events_of(self, kind: type[Record]) -> list[Any]:
         return [event for event in self.events() if isinstance(event, kind)]
@@ -96,13 +102,14 @@ class PresenceMarket(MemoryChain):
         return bool(until())
 
     def submit_task(self, pool_stake: int = 0) -> None:
-        plain = submission(LONG_TASK)
+        plain = submission(self.spec)
         counted = tasks.SubmitCounted(plain, tasks.most_distinct(plain))
         self.submit(SUBMITTER, tasks.SubmitWithRequirements(counted, tasks.NO_OPTIONS, tasks.Requirements(pool_stake)))
         # As for a large model, whose replays take hours.
         state = self.state
         estimate = replace(self.record.estimate, verdict_blocks=LONG_AUDIT_BLOCKS)
         tasks.TASKS.put(state, self.task_id, replace(self.record, estimate=estimate))
+        tasks.MODELS.delete(state, self.task_id)  # so that nobody has to keep its data or its model
         self.commit(state)
 
     def start_training(self, pool_stake: int = 0) -> str:

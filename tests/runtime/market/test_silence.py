@@ -25,9 +25,11 @@ def is_fined_within(market: PresenceMarket, name: str, blocks: int) -> bool:
     return market.run(blocks, lambda: market.worker(name).faults)
 
 
-@pytest.mark.parametrize("worked", [0, 1_000])
-def test_a_silent_solver_is_replaced_after_the_floor_or_the_time_that_it_has_worked(worked: int) -> None:
-    market = PresenceMarket(solvers=2)
+@pytest.mark.parametrize(("worked", "day"), [(0, 1_500), (250, 1_500), (1_000, 1_500), (1_000, 100)])
+def test_a_silent_solver_is_replaced_after_a_day_or_the_time_worked_unless_it_has_hardly_begun(
+    worked: int, day: int
+) -> None:
+    market = PresenceMarket(solvers=2, day=day)
     solver = market.start_training()
     began = market.clock
     fee = fee_of(market.record, account(solver))
@@ -35,11 +37,11 @@ def test_a_silent_solver_is_replaced_after_the_floor_or_the_time_that_it_has_wor
     assert solver_silence.find_silence(market.state, market.task_id) is None
     market.switch_off(solver)
     since = max(market.lease(solver).renewed, began)
-    until = since + max(SOLVER_PATIENCE, since - began)
+    until = since + (max(day, since - began) if worked > SOLVER_PATIENCE else SOLVER_PATIENCE)
     market.run(150)
     assert solver_silence.find_silence(market.state, market.task_id) == (since, until)
     assert solver_silence.has_replacement(market.state, market.task_id)
-    assert is_fined_within(market, solver, 1_000)
+    assert is_fined_within(market, solver, 1_500)
     assert market.clock == until + 1
     assert [event.reason for event in market.events_of(tasks.Pooled)] == [presence.FELL_SILENT]
     assert market.worker(solver).slashed == fee // 10
@@ -125,13 +127,13 @@ def test_a_roll_call_goes_on_until_it_finds_the_one_solver_that_is_online(monkey
     assert is_fined_within(market, solver, 4 * presence.RECHECK_BLOCKS)
 
 
-def test_the_solver_of_the_last_attempt_keeps_its_deadline() -> None:
+def test_a_silent_solver_uses_up_no_attempt() -> None:
     market = PresenceMarket(solvers=2, maximum_attempts=1)
     solver = market.start_training()
-    began = market.clock
     market.switch_off(solver)
-    assert not is_fined_within(market, solver, 2 * SOLVER_PATIENCE)
-    assert solver_silence.find_silence(market.state, market.task_id) == (began, None)
+    assert is_fined_within(market, solver, 2 * SOLVER_PATIENCE)
+    assert market.start_training() != solver
+    assert (market.record.attempt, market.record.excluded) == (1, ())
 
 
 @pytest.mark.parametrize(("before", "after"), [(6, 6), (6, 7), (7, 6), (7, 2)])
@@ -144,7 +146,7 @@ def test_a_solver_keeps_its_deadline_unless_it_renews_both_at_the_start_and_now(
 
 
 def test_the_time_on_an_older_release_is_no_silence() -> None:
-    market = PresenceMarket(solvers=2)
+    market = PresenceMarket(solvers=2, day=100)
     solver = market.start_training()
     market.submit(solver, workers.Declare("solver", 6))
     market.run(500)
@@ -185,19 +187,13 @@ def test_a_lone_verifier_keeps_its_audit() -> None:
     assert not is_fined_within(market, verifier, 2 * VERIFIER_PATIENCE)
 
 
-def test_a_verifier_keeps_its_audit_if_the_next_draw_would_wait_for_the_pool() -> None:
+def test_the_replacement_of_a_silent_verifier_waits_for_no_absent_stake() -> None:
     market = PresenceMarket(verifiers=3)
     verifier = market.start_audit(pool_stake=3 * BOND)
     market.switch_off(verifier)
     market.submit(market.online[-1], workers.SetAsk("verifier", PRICE, 0))
-    assert not is_fined_within(market, verifier, 2 * VERIFIER_PATIENCE)
-
-
-def test_a_verifier_keeps_its_audit_if_its_fine_would_leave_the_pool_too_small() -> None:
-    market = PresenceMarket(verifiers=2)
-    verifier = market.start_audit(pool_stake=2 * BOND)
-    market.switch_off(verifier)
-    assert not is_fined_within(market, verifier, 2 * VERIFIER_PATIENCE)
+    assert is_fined_within(market, verifier, 2 * VERIFIER_PATIENCE)
+    assert market.run(30, lambda: len(market.audits) == 2)
 
 
 def test_a_verifier_that_demands_a_state_keeps_its_audit_until_the_proof_is_refuted() -> None:

@@ -121,13 +121,14 @@ def test_a_worker_that_returns_is_left_out_of_a_draw_whose_beacon_is_fixed() -> 
     assert market.record.since >= returned
 
 
-def test_an_ask_that_a_missed_acceptance_has_paused_lapses_with_its_lease() -> None:
+def test_an_ask_that_a_missed_acceptance_has_paused_is_restored_for_free_once() -> None:
     market = PresenceMarket(pool_blocks=50)
     market.switch_off(SOLVER)
     market.submit_task()
     assert market.run(400, lambda: not market.worker(SOLVER).capacity)
+    assert market.worker(SOLVER).slashed
+    assert market.send_into_full_block(SOLVER, RESTORE).ok
     assert market.send_into_full_block(SOLVER, RESTORE).code == "block_full"
-    assert let_lapse(market).send_into_full_block(SOLVER, RESTORE).ok
 
 
 def test_changing_versions_earns_no_free_call_and_adds_nothing_to_the_queue() -> None:
@@ -179,4 +180,4 @@ def test_the_upgrade_staggers_leases_and_keeps_open_tasks(
     market.run(2 * LEASE_BLOCKS)
     assert (market.record.status, market.record.slashes) == ("training", ())
     market.prove()
-    assert market.run(50, lambda: market.audits) == (version == 6), "it was promised the wait for those that lapsed"
+    assert market.run(50, lambda: market.audits)

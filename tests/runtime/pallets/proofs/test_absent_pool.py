@@ -1,4 +1,4 @@
-"""A task does not wait for verifiers that have lapsed since its submission, and its record shows them as paused."""
+"""A task does not wait for absent verifiers, and its record shows them."""
 
 from __future__ import annotations
 
@@ -48,32 +48,62 @@ def test_a_proof_is_audited_by_the_rest_and_the_record_says_if_they_are_too_few(
     assert proofs.POOLS.get(market.state, market.task_id) == proofs.DrawnPool(1, pool, HALF, waited_out)
 
 
-@pytest.mark.parametrize(("submitted", "is_assigned"), [(LEASE_BLOCKS - 2, True), (LEASE_BLOCKS + 2, False)])
-def test_only_lapses_after_the_submission_let_a_solver_be_drawn(submitted: int, is_assigned: bool) -> None:
+def test_a_solver_is_drawn_although_verifiers_left_before_the_submission() -> None:
     market = PresenceMarket(verifiers=6)
-    market.switch_off(*LEAVING)
-    market.run(submitted)
-    market.submit_task(pool_stake=6 * BOND)
-    assert market.run(50, lambda: market.record.solver) == is_assigned
+    let_lapse(market, LEAVING)
+    market.submit_task(pool_stake=HALF)
+    assert market.run(50, lambda: market.record.solver)
 
 
-def test_a_proof_waits_for_verifiers_that_have_paused_themselves() -> None:
-    market = start_training()
-    market.step((name, workers.SetAsk("verifier", PRICE, 0)) for name in LEAVING)
-    market.run(LEASE_BLOCKS + 10)
-    assert not is_drawn_at_once(market)
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize("call", [workers.Declare("verifier", 6), workers.SetLimits("verifier", 1, 1)])
-def test_verifiers_that_send_no_renewals_or_do_not_suit_the_task_are_not_deducted(call: Record) -> None:
+@pytest.mark.parametrize("call", [workers.SetAsk("verifier", PRICE, 0), workers.Unbond("verifier", BOND)])
+def test_a_proof_does_not_wait_for_verifiers_that_have_stopped_or_left(call: Record) -> None:
     market = start_training()
     market.step((name, call) for name in LEAVING)
-    let_lapse(market, LEAVING)
+    assert is_drawn_at_once(market)
+    record = proofs.POOLS.get(market.state, market.task_id)
+    assert record is not None
+    assert record.waited_out
+
+
+def test_overdue_verifiers_are_neither_drawn_nor_waited_for_before_their_leases_expire() -> None:
+    market = start_training()
+    market.switch_off(*VERIFIERS[1:])
+    market.run(LEASE_BLOCKS // 2 + presence.GRACE_BLOCKS)
+    assert not any(map(market.has_lapsed, VERIFIERS))
+    assert is_drawn_at_once(market)
+    assert market.audits[0].verifier == account(VERIFIERS[0])
+
+
+@pytest.mark.parametrize(("required", "wanted"), [(3 * BOND, 9 * BOND // 2), (5 * BOND, 6 * BOND)])
+def test_a_wait_ends_at_one_and_a_half_times_the_minimum_or_at_the_present_stake(required: int, wanted: int) -> None:
+    market = PresenceMarket(verifiers=6)
+    market.start_training(pool_stake=required)
+    occupy(market, LEAVING)
     assert not is_drawn_at_once(market)
+    shortage = proofs.SHORTAGES.get(market.state, market.task_id)
+    assert shortage is not None
+    assert shortage.wanted == wanted
+    for freed, name in enumerate(LEAVING, 3):
+        with market.block() as ctx:
+            workers.unlock(ctx, account(name), bytes(32))
+        assert market.run(60, lambda: market.audits) == (freed * BOND >= wanted)
 
 
-def test_lapsed_stake_does_not_make_up_for_verifiers_that_a_cheat_occupies() -> None:
+def test_a_small_stake_cannot_cause_a_second_wait_after_one_that_ended_at_the_present_stake() -> None:
+    market = PresenceMarket(verifiers=6)
+    market.start_training(pool_stake=6 * BOND)
+    occupy(market, VERIFIERS[:1])
+    assert not is_drawn_at_once(market)
+    with market.block() as ctx:
+        workers.unlock(ctx, account(VERIFIERS[0]), bytes(32))
+    while proofs.SHORTAGES.get(market.state, market.task_id).is_waiting:  # type: ignore[union-attr]
+        market.run(1)
+    assert not market.audits
+    occupy(market, VERIFIERS[:1])
+    assert market.run(30, lambda: market.audits)
+
+
+def test_absent_stake_does_not_make_up_for_verifiers_that_a_cheat_occupies() -> None:
     market = start_training()
     let_lapse(market, VERIFIERS[:2])
     occupy(market, VERIFIERS[2:5])
@@ -99,16 +129,15 @@ def test_a_large_busy_bond_does_not_raise_the_minimum() -> None:
     assert is_drawn_at_once(market)
 
 
-@pytest.mark.parametrize(("registered", "is_drawn"), [(256, True), (257, False)])
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_lapsed_verifiers_are_deducted_on_networks_of_up_to_256(registered: int, is_drawn: bool) -> None:
+def test_a_proof_waits_for_no_absent_stake_if_its_pool_is_sampled() -> None:
     market = start_training()
     let_lapse(market, LEAVING)
     bond = workers.parameters(market.state).minimum_bond
-    for first in range(6, registered, 100):
-        names = [f"//Paused{number}" for number in range(first, min(first + 100, registered))]
+    for first in range(6, 257, 100):
+        names = [f"//Paused{number}" for number in range(first, min(first + 100, 257))]
         market.step((SUBMITTER, balances.Transfer(account(name), 2 * bond)) for name in names)
         market.step((name, workers.Register("verifier", bond, PRICE, 0)) for name in names)
-    assert len(workers.roster(market.state, "verifier")) == registered
-    assert is_drawn_at_once(market) == is_drawn
+    assert len(workers.roster(market.state, "verifier")) == 257
+    assert is_drawn_at_once(market)
