@@ -5,7 +5,7 @@ move in turn, until the chain can compute who is wrong. Each has a *clock*: a bu
 is paused until it has had time for its replays. A party whose clock runs out loses, *by silence*. A worker has
 a week, and nobody earns from its silence (`clocks`).
 
-This pallet also handles *demands*, which make a solver publish a state that it withholds, or go unpaid. In a
+This pallet also handles *demands*, which make a worker publish a withheld state, or lose its stake. In a
 private task, only its readers can challenge or demand.
 
 **Start with** `opening`, then `calls` and `outcome`: they start, play and end a dispute. `storage` has the records. A
@@ -24,6 +24,7 @@ item                                      holds
 `TASK_REPLAYS`                            when each party can have finished its replays
 `COMMITMENTS`, `NEXT_COMMITMENT`          challenges that are not yet revealed
 `DEMANDS`, `APPEALS`, `DEMANDS_SINCE`     demands for states
+`DEBTORS`                                 the verifiers that owe demanded states
 `SEALED`                                  what a demanded state of a private task must decrypt to
 `TIMEOUTS`, `REVELATIONS`, `DEMAND_DUES`  the deadlines of moves, commitments and demands
 `DELIVERING`, `MODEL_DUES`                models that a committee is fetching, and all models' deadlines
@@ -41,7 +42,7 @@ call                           sender                    purpose
 `play`                         either party              make a move
 `demand_state`                 anybody but the solvers   demand the state that a segment starts from
 `release_model`                the submitter             declare that nobody has to keep its model
-`place_state`, `place_sealed`  solver                    answer a demand, in a public or a private task
+`place_state`, `place_sealed`  solver or verifier        answer a demand, in a public or a private task
 `reject_state`                 reader of a private task  prove that an encrypted state is wrong
 =============================  ========================  ==================================================
 
@@ -82,8 +83,9 @@ from       to         when
 open       answered   `place_state` or `place_sealed`
 answered   delivered  a committee has signed for the state
 delivered  open       `demand_state` again: to appeal to the validators, or if the placement was lost
-open       failed     the solver misses its deadline, which dooms the proof
-answered   failed     the placement fails, which dooms the proof
+answered   open       the placement fails before the debtor's deadline
+open       failed     the debtor misses its deadline, which dooms the proof or replaces the verifier
+answered   failed     the placement fails after that deadline, with the same result
 answered   failed     the placement is overdue, and the proof is already doomed
 =========  =========  ==================================================================================
 
@@ -93,7 +95,8 @@ The other modules
 module                         subject
 =============================  =======================================================================
 `clocks`, `fees`               each party's time, and who pays for moves and answers
-`demands`, `encrypted_states`  withheld states, and those of private tasks
+`demands`, `deliveries`        demanding a withheld state, and how that ends
+`encrypted_states`             the demanded states of private tasks
 `models`                       placing, keeping and releasing the model of every proof
 `open_disputes`                the linked list of a task's open disputes
 `pruning`, `migration`         removing old records, and taking over the disputes of runtime version 5
@@ -107,8 +110,9 @@ from solvent.runtime.pallets.disputes.calls import Play, is_turn_of
 # Hooks run in the order of their import: those of `pruning` before those of `opening` and `demands`.
 from solvent.runtime.pallets.disputes.pruning import forget_disputes
 from solvent.runtime.pallets.disputes.demands import (
-    DemandState, PlaceState, allows_demands, compute_delivery_price, demand_reason, process_demands,
+    DemandState, PlaceState, allows_demands, compute_delivery_price, demand_reason,
 )
+from solvent.runtime.pallets.disputes.deliveries import process_demands
 from solvent.runtime.pallets.disputes.models import ReleaseModel, delivery_blocks, is_model, process_models
 from solvent.runtime.pallets.disputes.open_disputes import walk
 from solvent.runtime.pallets.disputes.migration import reschedule_disputes
@@ -119,8 +123,9 @@ from solvent.runtime.pallets.disputes.opening import (
 from solvent.runtime.pallets.disputes.outcome import OWNERS, process_timeouts, require_open
 from solvent.runtime.pallets.disputes.encrypted_states import Part, PlaceSealed, RejectState
 from solvent.runtime.pallets.disputes.storage import (
-    BEFORE_ANY, CHALLENGER_WON, COMMITMENTS, DEFENDER_WON, DEMANDS, DEMANDS_SINCE, DISPUTES, GAMES, LINES, LINKS,
-    MAGNITUDE, MOVES, NEXT, NEXT_COMMITMENT, OLDEST, OPEN, PALLET, PROFILE, PROOF, REPORT, SEALED, VERDICTS, WITNESS,
+    BEFORE_ANY, CHALLENGER_WON, COMMITMENTS, DEBTORS, DEFENDER_WON, DEMANDS, DEMANDS_SINCE, DISPUTES, GAMES, LINES,
+    LINKS, MAGNITUDE, MOVES, NEXT, NEXT_COMMITMENT, OLDEST, OPEN, PALLET, PROFILE, PROOF, REPORT, SEALED, VERDICTS,
+    WITNESS,
     ClaimKind, Commitment, CommitmentEnded, CommitmentMade, Demand, DemandKey, Dispute, DisputeDecided, DisputeOpened,
     DisputeStatus, Line, Link, LoggedMove, MovePlayed, Sealed, bond_reason, commitment_reason, parameters,
 )

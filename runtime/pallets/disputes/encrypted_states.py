@@ -1,8 +1,8 @@
 """Demanded states of private tasks: holders store them encrypted, and any reader can prove that one is wrong.
 
-As for any demand, the solver names the state's tensors, so that the chain knows the expected content, and the blobs
+As for any demand, the debtor names the state's tensors, so that the chain knows the expected content, and the blobs
 that holders must store. While the proof is at stake, any reader can reject those blobs
-(`solvent.runtime.encrypted_tensors`), and the solver then loses as if it had placed nothing. So an accomplice that
+(`solvent.runtime.encrypted_tensors`), and the debtor then loses as if it had placed nothing. So an accomplice that
 demands a state early and ignores it hides nothing from later verifiers.
 """
 
@@ -13,9 +13,11 @@ from solvent.runtime.commitments import chunk_count, chunk_leaf, tensor_bytes
 from solvent.runtime.encrypted_tensors import child_hash, decrypt_part, find_parent, hash_part, part_counts, part_input
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups, proofs, tasks
-from solvent.runtime.pallets.disputes.demands import answer, may_place, weigh_answer, weigh_state
+from solvent.runtime.pallets.disputes.deliveries import close_keepers_demand
+from solvent.runtime.pallets.disputes.demands import answer, is_first_answer, may_place, weigh_answer, weigh_state
 from solvent.runtime.pallets.disputes.opening import is_at_stake
 from solvent.runtime.pallets.disputes.storage import (
+    DEBTORS,
     DEMANDS,
     PALLET,
     SEALED,
@@ -23,8 +25,10 @@ from solvent.runtime.pallets.disputes.storage import (
     NotDemanded,
     NothingWrong,
     StateRejected,
+    VerifierWithheld,
     WrongPart,
 )
+from solvent.runtime.pallets.proofs.challenges import require_rejector
 from solvent.runtime.state import State
 from solvent.runtime.trees import verify_path
 from solvent.runtime.weights import CALLS
@@ -75,7 +79,7 @@ def _weigh_place(args: PlaceSealed) -> int:
     return weigh_answer(args.tensors)
 
 
-@PALLET.call(weight=_weigh_place, operational=may_place, load=weigh_state, free=may_place)
+@PALLET.call(weight=_weigh_place, operational=may_place, load=weigh_state, free=is_first_answer)
 def place_sealed(ctx: Context, origin: AccountId, args: PlaceSealed) -> None:
     """Answer a demand for a state of a private task."""
     groups.require_form(ctx.state, args.task, sealed=True)
@@ -93,7 +97,7 @@ def _may_reject(state: State, origin: bytes, args: RejectState) -> bool:
 
 @PALLET.call(weight=CALLS["disputes.reject_state"], operational=_may_reject, load=weigh_state)
 def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
-    """Prove that holders were given the wrong state. Its solver loses as if it had placed nothing."""
+    """Prove that holders were given the wrong state. Its debtor loses as if it had placed nothing."""
     groups.require_reader(ctx, args.task, origin)
     key = DemandKey(task=args.task, segment=args.segment)
     demand = DEMANDS.get(ctx.state, key)
@@ -121,8 +125,19 @@ def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
     expected_hash = child_hash(size, args.part, plaintexts[1]) if parent is not None else sealed.tensors[args.item]
     if hash_part(size, args.part, plaintexts[0]) == expected_hash:
         raise NothingWrong(f"part {args.part} of tensor {args.item} is what it has to be")
-    proofs.on_state_rejected(ctx, args.task, args.segment, origin)
-    ctx.deposit(StateRejected(task=args.task, segment=args.segment, solver=task.solver, reader=origin))
+    keeper = DEBTORS.get(ctx.state, demand.placement)
+    if keeper is None:
+        proofs.on_state_rejected(ctx, args.task, args.segment, origin)
+        ctx.deposit(StateRejected(task=args.task, segment=args.segment, solver=task.solver, reader=origin))
+        return
+    require_rejector(ctx, args.task, origin)
+    # The proof goes on, so the state must be free to be demanded of the next verifier.
+    if demand.open:
+        close_keepers_demand(ctx, key, demand)
+    blobs.release(ctx, demand.placement)
+    SEALED.delete(ctx.state, demand.placement)
+    ctx.deposit(VerifierWithheld(task=args.task, segment=args.segment, verifier=keeper))
+    proofs.on_keeper_failed(ctx, args.task, keeper, args.segment, origin, by_silence=False)
 
 
 def _tensor_size(ctx: Context, spec: tasks.TaskSpec, item: int) -> int:

@@ -23,6 +23,7 @@ from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import blobs, proofs, system, tasks, workers
 from solvent.runtime.pallets.blobs.placements import ask_again
 from solvent.runtime.pallets.disputes.storage import (
+    DEBTORS,
     DEMANDS,
     PALLET,
     SEALED,
@@ -130,6 +131,7 @@ def _demand_model(ctx: Context, task_id: bytes) -> None:
     earlier = DEMANDS.get(ctx.state, key)
     if earlier is not None:
         SEALED.delete(ctx.state, earlier.placement)
+        DEBTORS.delete(ctx.state, earlier.placement)
     number = 0 if earlier is None else earlier.number + 1
     placement = placement_name(key, task.attempt, number)
     blocks = delivery_blocks(system.parameters(ctx.state), model.size)
@@ -271,6 +273,7 @@ def _release(ctx: Context, task_id: bytes, kept: KeptModel, status: str) -> None
     blobs.release(ctx, kept.placement)
     DELIVERING.delete(ctx.state, kept.placement)
     SEALED.delete(ctx.state, kept.placement)
+    DEBTORS.delete(ctx.state, kept.placement)
     task = tasks.require_task(ctx.state, task_id)
     key = _final_key(task_id, task)
     demand = DEMANDS.get(ctx.state, key)

@@ -9,6 +9,7 @@ from solvent.runtime.pallets.disputes.clocks import prune_replays
 from solvent.runtime.pallets.disputes.models import is_model
 from solvent.runtime.pallets.disputes.storage import (
     BEFORE_ANY,
+    DEBTORS,
     DEMAND_DUES,
     DEMANDS,
     DISPUTES,
@@ -79,6 +80,7 @@ def prune_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
     if is_over and not is_model(ctx.state, key.task, demand.placement):
         DEMANDS.delete(ctx.state, key)
         SEALED.delete(ctx.state, demand.placement)
+        DEBTORS.delete(ctx.state, demand.placement)
     else:
         schedule_pruning(ctx, key, demand)
 

@@ -185,7 +185,7 @@ class DemandKey(Record):
 
 
 class Demand(Record):
-    """A demand that a solver publish one of its states."""
+    """A demand that a solver or verifier, the *debtor*, publish one state of a proof."""
 
     attempt: U32
     """The task's attempt (`Task.attempt`), which tells its successive proofs apart."""
@@ -198,9 +198,10 @@ class Demand(Record):
     placement: Hash
     """The id of the state's placement in the blobs pallet."""
     deadline: U63
-    """The clock height before which the solver must answer. It moves on whenever the placement outlasts its time."""
+    """The clock height before which the debtor must answer and serve the state. It moves on whenever the placement
+    outlasts its time."""
     answered: bool
-    """Whether the solver has posted the state's tensor roots."""
+    """Whether the debtor has posted the state's tensor roots. It must do so again if validators found no bytes."""
     open: bool
     """True until the state is delivered, or the demand has failed."""
 
@@ -259,6 +260,8 @@ DEMANDS: Map[DemandKey, Demand] = PALLET.map("demands", DemandKey, Demand)
 """State -> the latest demand for it."""
 SEALED: Map[bytes, Sealed] = PALLET.map("sealed", Hash, Sealed)
 """Placement of an encrypted state -> what it must decrypt to, as long as its demand is stored."""
+DEBTORS: Map[bytes, bytes] = PALLET.map("debtors", Hash, AccountId)
+"""Placement of a stored demand -> the verifier that owes its state. Without an entry, the solver does."""
 APPEALS: Map[bytes, bool] = PALLET.map("appeals", Hash, bool)
 """Placements of unanswered demands for a state that holders have already signed for: validators will hold these."""
 DEMANDS_SINCE = PALLET.value("demands_since", U63, 0)
@@ -301,7 +304,7 @@ class CommitmentEnded(Record):
 
 @PALLET.event
 class StateDemanded(Record):
-    """A checkpoint was demanded of a solver."""
+    """A checkpoint was demanded of a solver or, in a full audit, of a verifier."""
 
     task: Hash
     """The task's id."""
@@ -312,7 +315,7 @@ class StateDemanded(Record):
     by_verifier: bool
     """Whether the demander is a verifier whose audit needs the state."""
     deadline: U63
-    """The clock height before which the solver must answer."""
+    """The clock height before which it must be delivered."""
 
 
 @PALLET.event
@@ -354,6 +357,18 @@ class StateWithheld(Record):
     """The solver's account."""
     demander: AccountId
     """The account that demanded the state."""
+
+
+@PALLET.event
+class VerifierWithheld(Record):
+    """The verifier of a full audit did not deliver a demanded checkpoint, or encrypted it wrongly."""
+
+    task: Hash
+    """The task's id."""
+    segment: U32
+    """The segment that starts from the state."""
+    verifier: AccountId
+    """The verifier's account."""
 
 
 @PALLET.event

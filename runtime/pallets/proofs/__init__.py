@@ -18,7 +18,7 @@ item                                           holds
 `PROOFS`, `AUDITS`                             each task's latest proof, and its board
 `DISPUTES`, `CONTESTED`                        open disputes with the solver, and about verifiers' passes
 `LOSSES`                                       who has lost disputes, and to whom
-`AWAITED`, `DELIVERIES`, `BACKLOG`             demanded states that solvers have yet to deliver
+`AWAITED`, `BACKLOG`, `DEBTS`, `WAITERS`       demanded states that are yet to be delivered
 `PLACED_STATES`                                the states with which they have answered
 `POOLS`, `SHORTAGES`, `MILESTONES`             the stake that verifiers were drawn from, and waits for more
 `SETTLEMENTS`, `SETTLEMENT_HASHES`, `RESULTS`  the records of settled tasks
@@ -159,7 +159,7 @@ module                                subject
 # fmt: off
 from solvent.runtime.pallets.proofs.appointments import process_appointments
 from solvent.runtime.pallets.proofs.board import (
-    LIVE_STATUSES, delivery_wait, find_audit, forcing_beacon, is_fully_audited, is_live, list_passes, require_board,
+    LIVE_STATUSES, find_audit, forcing_beacon, is_fully_audited, is_live, list_passes, require_board,
 )
 from solvent.runtime.pallets.proofs.calls import AcceptAudit, Decline, OpenWitness, RegisterProof, SubmitVerdict
 from solvent.runtime.pallets.proofs.challenges import (
@@ -168,7 +168,7 @@ from solvent.runtime.pallets.proofs.challenges import (
 )
 from solvent.runtime.pallets.proofs.demands import (
     end_delivery, keep_window_open, list_audited_states, note_placed_state, on_demand_failed, on_state_awaited,
-    on_state_demanded, prolong_wait, queue_delivery,
+    on_keeper_failed, on_state_demanded, prolong_wait, queue_delivery, require_debtor,
 )
 from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment, draw_randomness, draw_segments
 from solvent.runtime.pallets.proofs.events import (

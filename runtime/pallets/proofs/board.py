@@ -12,6 +12,7 @@ from typing import Any
 from solvent.runtime.codec import U32, U63, Hash, Record, encode, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, system, tasks, workers
+from solvent.runtime.pallets.proofs.debts import delete_debts, has_waited
 from solvent.runtime.pallets.proofs.events import HearingBegan, RevealingBegan, VerifierReplaced, WindowOpened
 from solvent.runtime.pallets.proofs.lineage import note_footing
 from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, LossKey
@@ -25,7 +26,6 @@ from solvent.runtime.pallets.proofs.storage import (
     APPOINTMENTS,
     AUDITS,
     AUDITS_RUN,
-    DELIVERIES,
     DONE,
     DRAWN,
     HEARING,
@@ -79,7 +79,7 @@ class Awaited(Record):
     segments: tuple[U32, ...]
     """The segments whose start states are demanded."""
     blocks: U63
-    """The blocks that each delivery takes in the solver's queue."""
+    """The blocks that each delivery takes in its debtor's queue."""
     allowance: U63
     """The most blocks that a demander may have to wait. They are added to the challenge window."""
     since: U63
@@ -248,7 +248,7 @@ def replace_verifier(
     """
     audit = board.audits[place]
     # While a demand is open, this verifier may lack a state too, so a missing verdict is not its fault.
-    if audit.status == OPENED and AWAITED.contains(ctx.state, name):
+    if audit.status == OPENED and (AWAITED.contains(ctx.state, name) or has_waited(ctx.state, name, audit.verifier)):
         parts = 0
     # A refuted verifier has a recorded loss, or has lost its stake already.
     has_lost = LOSSES.contains(ctx.state, LossKey(task=name, attempt=board.attempt, loser=audit.verifier))
@@ -322,6 +322,7 @@ def close(ctx: Context, name: bytes, board: Board, phase: str, completed: bool =
     drop_unstaked(ctx.state, name, tasks.require_task(ctx.state, name).solver, workers.SOLVER)
     blobs.release_all(ctx, PLACED_STATES.get(ctx.state, name) or ())
     PLACED_STATES.delete(ctx.state, name)
+    delete_debts(ctx.state, name)
     ended = replace(board, phase=phase, disputes=0, commitments=0, contested=0)
     AUDITS.put(ctx.state, name, ended)
     schedule_jackpot_check(ctx, name, ended, ctx.clock)
@@ -367,11 +368,6 @@ def open_window(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
     opened = lengthen_window(ctx, name, task, replace(board, phase=WINDOW, begun=ctx.clock, window=0))
     ctx.deposit(WindowOpened(task=name, passed=passed, end=opened.window))
     return opened
-
-
-def delivery_wait(ctx: Context, solver: bytes) -> int:
-    """Return the blocks until a solver can have delivered all the states that were demanded of it."""
-    return max((DELIVERIES.get(ctx.state, solver) or 0) - ctx.clock, 0)
 
 
 def lengthen_window(ctx: Context, name: bytes, task: Task, board: Board) -> Board:

@@ -170,8 +170,8 @@ def on_state_withheld(ctx: Context, name: bytes, segment: int, demander: bytes) 
     )
 
 
-def on_state_rejected(ctx: Context, name: bytes, segment: int, reader: bytes) -> None:
-    """Doom the proof of a solver that placed a wrong encrypted state, as a reader of the private task has shown.
+def require_rejector(ctx: Context, name: bytes, reader: bytes) -> tuple[Task, Board]:
+    """Return a task and its board if this reader may reject an encrypted state now.
 
     Raises `WindowClosed`, or `RoleConflict` for the task's solvers.
     """
@@ -180,6 +180,12 @@ def on_state_rejected(ctx: Context, name: bytes, segment: int, reader: bytes) ->
         raise WindowClosed(f"the proof is {board.phase} or refuted")
     if reader in (task.solver, *task.excluded):
         raise RoleConflict("solvers of a task cannot reject its states")
+    return task, board
+
+
+def on_state_rejected(ctx: Context, name: bytes, segment: int, reader: bytes) -> None:
+    """Doom the proof of a solver that placed a wrong encrypted state, as a reader of the private task has shown."""
+    task, board = require_rejector(ctx, name, reader)
     doom(ctx, name, task, board, segment, reader, by_silence=False)
 
 
@@ -245,7 +251,7 @@ def on_challenger_lost(ctx: Context, name: bytes, segment: int, challenger: byte
 
 
 def on_state_delivered(ctx: Context, name: bytes, segment: int, demander: bytes) -> None:
-    """Close a demand whose state was placed."""
+    """Close a demand that does the solver no harm: its state was placed, or a verifier owed it."""
     task, board = _close_dispute(ctx, DisputeKey(task=name, segment=segment, challenger=demander, is_demand=True))
     _resume(ctx, name, task, board)
 

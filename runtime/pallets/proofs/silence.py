@@ -15,6 +15,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.proofs.appointments import find_verifiers, weigh_deadline
 from solvent.runtime.pallets.proofs.board import count_missing, find_audit, is_doomed, is_quiet, replace_verifier
+from solvent.runtime.pallets.proofs.debts import has_waited
 from solvent.runtime.pallets.proofs.search import list_vacant_places, search_of
 from solvent.runtime.pallets.proofs.storage import AUDITS, AUDITS_RUN, OPENED, PALLET, SEARCHING, SILENCE_CHECKS, Board
 from solvent.runtime.pallets.tasks.candidates import build_dry_run
@@ -84,7 +85,8 @@ def _find_replay(state: State, task_id: bytes, verifier: bytes) -> _Replay | Non
 def _find_silence(state: State, replay: _Replay) -> Silence | None:
     audit = replay.board.audits[replay.place]
     is_undisputed = is_quiet(replay.board) and not is_doomed(state, replay.task_id, replay.task)
-    return presence.find_silence(state, audit.verifier, replay.task_id, audit.deadline, is_undisputed)
+    is_replaceable = is_undisputed and not has_waited(state, replay.task_id, audit.verifier)
+    return presence.find_silence(state, audit.verifier, replay.task_id, audit.deadline, is_replaceable)
 
 
 def _seek_replacement(ctx: Context, replay: _Replay, seen_since: int) -> bool:

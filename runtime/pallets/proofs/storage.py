@@ -261,7 +261,7 @@ DISPUTES: Map[DisputeKey, int] = PALLET.map("disputes", DisputeKey, U32)
 CONTESTED: Map[tuple[bytes, bytes, bytes], int] = PALLET.map("contested", tuple[Hash, AccountId, AccountId], U63)
 """(task, verifier, challenger) -> the open dispute about that verifier's pass."""
 DELIVERIES: Map[bytes, int] = PALLET.map("deliveries", AccountId, U63)
-"""Solver -> the clock height by which it can have delivered all demanded states, one after the other."""
+"""Solver -> the end of its queue of deliveries, up to runtime version 7. Empty in later versions."""
 PLACED_STATES: Map[bytes, tuple[bytes, ...]] = PALLET.map("placed_states", Hash, tuple[Hash, ...])
 """Task -> the placements that answered demands, which are released when its proof ends."""
 APPOINTMENTS: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "appointments", Appointment)
@@ -329,6 +329,11 @@ class NoOpenShare(DispatchError):
 @PALLET.error
 class UnknownSegment(DispatchError):
     """The task has no such segment."""
+
+
+@PALLET.error
+class NotOwed(DispatchError):
+    """Nobody has to deliver this state now."""
 
 
 @PALLET.error

@@ -19,7 +19,7 @@ from collections.abc import Collection, Sequence
 
 from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import system, tasks, treasury, workers
+from solvent.runtime.pallets import tasks, treasury, workers
 from solvent.runtime.pallets.proofs.board import (
     BETTORS,
     awaits_verifier,
@@ -36,13 +36,13 @@ from solvent.runtime.pallets.proofs.board import (
     schedule_conclusion,
     with_audit,
 )
+from solvent.runtime.pallets.proofs.debts import debt_of
 from solvent.runtime.pallets.proofs.events import ProofVoided, VerifierRefuted
 from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, MAXIMUM_WINNERS, Loss, LossKey, is_forfeit
 from solvent.runtime.pallets.proofs.rewards import pot_due
 from solvent.runtime.pallets.proofs.search import is_unstaked
 from solvent.runtime.pallets.proofs.storage import (
     AUDITS,
-    DELIVERIES,
     HEARING,
     PALLET,
     PROOFS,
@@ -105,7 +105,8 @@ def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: 
     board = require_segments(board, (*loss.refuted, *loss.conceded))
     refutation = "its report is false" if task.spec.mode == tasks.TOLERANT else "passed a false segment"
     reason = MISSED_MOVE if is_forfeit(loss) else refutation
-    _, board = replace_verifier(ctx, key.task, task, board, index, parts=0, reason=reason)
+    fault = debt_of(ctx.state, key.task, key.loser).fault
+    _, board = replace_verifier(ctx, key.task, task, board, index, parts=0, reason=fault or reason)
     return board
 
 
@@ -200,8 +201,6 @@ def prune_proof(state: State, name: bytes, task: Task) -> None:
     for account in dict.fromkeys(accounts):
         if not account:  # the task has no solver
             continue
-        if (DELIVERIES.get(state, account) or 0) <= system.CLOCK.get(state):
-            DELIVERIES.delete(state, account)
         for attempt in range(workers.parameters(state).maximum_attempts + 1):
             LOSSES.delete(state, LossKey(task=name, attempt=attempt, loser=account))
     PROOFS.delete(state, name)

@@ -117,9 +117,9 @@ MISSED_MOVE = "did not move in a dispute"
 """The reason that events give for a worker whose clock has run out."""
 
 PLACE_STATE = Defence(
-    who="solver",
+    who="solver, verifier",
     deed="place a state that is demanded",
-    blocks=lambda network: network.blobs.answer_blocks,
+    blocks=lambda network: max(week_blocks(network), network.blobs.answer_blocks),
     besides="its other deliveries",
     stake="its stake",
 )

@@ -14,7 +14,7 @@ from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, bound_footprint, include_audit
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
-from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, OPTIONS_SINCE, Options, SpecError, TaskSpec, compute_task_id
+from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, Options, SpecError, TaskSpec, compute_task_id
 from solvent.runtime.pallets.tasks.storage import NEEDS, OPTIONS, RECOMPUTATION, STARTS, options_of, requirements_of
 from solvent.runtime.pallets.tasks.tolerance import Derived
 from solvent.runtime.state import State
@@ -40,6 +40,8 @@ FORMS: tuple[Form, ...] = (
 RECOMPUTE = Feature(since=4, name="the recomputation of activations")
 SPEED = Feature(since=4, name="a minimum speed")
 REFERENCE = Feature(since=4, name="a base model by reference")
+KEEPERS_SINCE = 8
+"""The first runtime version whose verifiers answer demands for the states of a full audit."""
 
 
 def newest_feature(
@@ -87,7 +89,7 @@ def compute_required_version(
 ) -> int:
     """Return the runtime version that a new task requires of its workers."""
     version = newest_feature(spec, program, init, derived, options).since
-    return max(version, OPTIONS_SINCE) if options.full_audit else version
+    return max(version, KEEPERS_SINCE) if options.full_audit else version
 
 
 def store_version_and_footprint(
@@ -110,6 +112,17 @@ def store_version_and_footprint(
 def required_version_of(state: State, task: bytes) -> int:
     """Return the runtime version that a worker must know to be drawn for a task."""
     return NEEDS.get(state, task) or system.FIRST_RULES
+
+
+def are_kept_by_verifiers(options: Options, required_version: int) -> bool:
+    """Return whether a task's states are demanded of its verifiers: it has a full audit, and all its workers know that
+    duty. The solver then owes only the first state of a later share."""
+    return options.full_audit and required_version >= KEEPERS_SINCE
+
+
+def is_kept_by_verifiers(state: State, task_id: bytes) -> bool:
+    """Return `are_kept_by_verifiers` for a task on chain."""
+    return are_kept_by_verifiers(options_of(state, task_id), required_version_of(state, task_id))
 
 
 def needs_slashable_solver(state: State, task_id: bytes) -> bool:

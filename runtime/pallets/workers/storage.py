@@ -76,7 +76,7 @@ class Tab(Record):
     calls: U63 = 0
     """The fees of its own calls, which the job's credit limits (`bonds.can_owe`)."""
     moves: U63 = 0
-    """The fees of moves in disputes that it has opened. An opponent can cause these, so they use up no credit."""
+    """The fees of moves in its disputes, and of demands on it. Others cause these, so they use up no credit."""
 
 
 class Chunk(Record):

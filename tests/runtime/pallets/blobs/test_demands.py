@@ -9,7 +9,7 @@ import pytest
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, tasks, workers
+from solvent.runtime.pallets import balances, blobs, disputes, proofs, tasks, workers
 from solvent.runtime.pallets.blobs.placements import process_releases
 from solvent.runtime.pallets.disputes.demands import BEACON_BLOCKS
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
@@ -18,7 +18,7 @@ from solvent.runtime.parameter_migration import migrate_parameters
 from solvent.runtime.parameters import MAINNET
 from solvent.runtime.weights import CALLS
 from tests.runtime.market.market import WHISTLEBLOWERS, secret_of
-from tests.runtime.pallets.blobs.withholding_markets import OUTSIDER, WithholdingMarket, tensor
+from tests.runtime.pallets.blobs.withholding_markets import OUTSIDER, WEEK, WithholdingMarket, tensor
 from tests.support.chain import account
 
 
@@ -34,13 +34,13 @@ def test_a_solver_that_withholds_a_drawn_state_loses_its_lock_and_the_task_finds
     solver, others = market.solver, [suri for suri in market.auditors("opened") if suri != verifier]
     lock = workers.locked(market.state, account(solver), market.task)
     before = {suri: market.owned(suri) for suri in (solver, verifier, *others)}
-    fees = market.pay_for_demand(verifier, market.demand(verifier))
+    market.submit(verifier, market.demand(verifier))
     assert market.record.status == "disputed"
     withheld = market.until_event(StateWithheld)
     assert (withheld.solver, withheld.demander) == (account(solver), account(verifier))
-    assert market.until_void().share == lock // 2
+    assert market.until_void().share == 0
     assert market.owned(solver) == before[solver] - lock
-    assert market.owned(verifier) == before[verifier] - fees + lock // 2
+    assert market.owned(verifier) == before[verifier]
     assert all(market.owned(suri) > before[suri] - 10**9 // 10 for suri in others), "no more than fees"
     assert market.record.status == "pooled"
     assert account(solver) in market.record.excluded
@@ -207,12 +207,11 @@ def test_on_a_live_network_a_state_is_due_as_soon_as_a_move_in_a_dispute() -> No
 
 def test_an_outsiders_deposit_is_refunded_if_the_solver_misses_its_deadline(market: WithholdingMarket) -> None:
     market.to_drawn()
-    lock = workers.locked(market.state, account(market.solver), market.task)
     before = market.owned(OUTSIDER)
     fee = market.pay_for_demand(OUTSIDER, disputes.DemandState(market.task, 2, b""))
     market.until_event(StateWithheld)
     market.until_void()
-    assert market.owned(OUTSIDER) == before - fee + lock // 2
+    assert market.owned(OUTSIDER) == before - fee
 
 
 def test_invalid_demands_are_refused(market: WithholdingMarket) -> None:
@@ -248,24 +247,6 @@ def test_demands_that_end_one_after_the_other_are_all_resolved_before_the_solver
     assert not list(proofs.DISPUTES.items(market.state))
 
 
-def owe_deliveries(market: WithholdingMarket, blocks: int) -> None:
-    """Let friends of the solver demand states of other tasks that it solves, until it has to deliver for so long."""
-    state = market.state
-    proofs.storage.DELIVERIES.put(state, account(market.solver), market.number + blocks)
-    market._commit(state.changes())
-
-
-def test_no_window_closes_while_its_solver_delivers_states_of_other_tasks(market: WithholdingMarket) -> None:
-    """Else a cheat could deliver what proves its lie when nobody can commit to a challenge any more."""
-    market.to_placed()
-    market.to_window()
-    whole = market.board.window - market.number
-    owe_deliveries(market, 1_000)
-    outsider = next(suri for suri in WHISTLEBLOWERS if suri not in market.auditors("passed"))
-    market.submit(outsider, disputes.DemandState(market.task, 1, b""))
-    assert market.board.window - market.record_of(1).deadline >= whole - blobs.parameters(market.state).answer_blocks
-
-
 def take_other_jobs(market: WithholdingMarket, count: int) -> None:
     ctx = Context(market.state, market.number, market.number, bytes(32), bytes(32))
     for number in range(count):
@@ -273,62 +254,54 @@ def take_other_jobs(market: WithholdingMarket, count: int) -> None:
     market._commit(ctx.state.changes())
 
 
-@pytest.mark.parametrize("other_jobs", [0, 5])
-def test_other_tasks_delay_a_delivery_by_one_largest_transfer_and_a_share_for_each_job(other_jobs: int) -> None:
+def test_a_solver_has_a_week_and_the_time_for_this_tasks_earlier_deliveries_whatever_its_other_jobs() -> None:
     market = WithholdingMarket(bytes_per_block=2, maximum_bytes=2_000_000)
     market.to_placed()
     market.to_window()
-    take_other_jobs(market, other_jobs)
-    owe_deliveries(market, 10**9)
+    take_other_jobs(market, 5)
     outsiders = [suri for suri in WHISTLEBLOWERS if suri not in market.auditors("passed")]
-    largest, transfer = 1_000_000, len(tensor(0)) // 2
+    transfer, end_of_week = len(tensor(0)) // 2, market.number + 1 + WEEK
     for ahead, outsider in enumerate(outsiders[:2]):
         market.submit(outsider, disputes.DemandState(market.task, ahead + 1, b""))
         deadline = market.record_of(ahead + 1).deadline
-        wait = deadline - system.CLOCK.get(market.state) - blobs.parameters(market.state).answer_blocks
-        assert wait == largest + ahead * (BEACON_BLOCKS + transfer) + other_jobs * (ahead + 1) * transfer
-        assert deadline < market.board.window < deadline + 10_000
+        assert deadline == end_of_week + ahead * (BEACON_BLOCKS + transfer)
+        assert deadline < market.board.window < deadline + 1_000
 
 
-def test_a_window_outlasts_an_earlier_demand_although_the_solvers_queue_has_emptied(market: WithholdingMarket) -> None:
-    """Else a cheat could have a friend demand a state behind a long queue, and deliver it after the window."""
+def test_a_window_outlasts_a_demand_from_before_it_opened() -> None:
+    """Else a cheat could have a friend demand a state early, and deliver it after the window."""
+    market = WithholdingMarket(answer_blocks=1_000)
     market.to_drawn()
-    owe_deliveries(market, 1_000)
     market.submit(OUTSIDER, disputes.DemandState(market.task, 1, b""))
-    owe_deliveries(market, 0)
     for verifier in market.auditors("opened"):
         market.give_verdict(verifier)
     market.until_event(proofs.WindowOpened)
-    assert market.board.window > market.record_of(1).deadline
+    assert market.board.window > market.record_of(1).deadline + market.record.estimate.challenge_blocks
 
 
-@pytest.mark.extended
-def test_the_window_outlasts_an_appeal_after_a_slow_first_delivery() -> None:
-    market = WithholdingMarket()
+def test_the_window_outlasts_an_appeal_after_a_slow_first_delivery(market: WithholdingMarket) -> None:
     market.to_placed()
     market.to_window()
     audited = proofs.list_audited_states(market.spec, market.board)
     segment = next(one for one in range(1, tasks.segment_count(market.spec)) if one not in audited)
     demand = disputes.DemandState(market.task, segment, b"")
-    owe_deliveries(market, 400)
     market.submit(OUTSIDER, demand)
-    market.skip(400)
+    market.skip(WEEK - 3)
     market.submit(market.solver, market.answer_demand(segment))
     market.sign_state(segment)
     market.until_event(StateDelivered)
-    owe_deliveries(market, 200)
+    blocks_left = market.board.window - market.number - 1
     market.submit(OUTSIDER, demand)
-    assert market.board.window > market.record_of(segment).deadline + market.record.estimate.challenge_blocks
+    assert market.board.window > market.record_of(segment).deadline + blocks_left
 
 
 def test_a_verifier_that_waits_for_one_state_may_wait_for_a_later_one_too(market: WithholdingMarket) -> None:
-    """Else friends of the solver could demand one that it drew at once, and another after a thousand others."""
+    """Else friends of the solver could demand one that it drew at once, and another after many others."""
     verifier = market.to_drawn()
     first, second = [segment for segment in market.segments(verifier) if segment][:2]
     secret = secret_of(verifier)
     market.submit(OUTSIDER, disputes.DemandState(market.task, first, b""))
     market.submit(verifier, disputes.DemandState(market.task, first, secret))
-    owe_deliveries(market, 1_000)
     market.submit("//Verifier4", disputes.DemandState(market.task, second, b""))
     market.submit(verifier, disputes.DemandState(market.task, second, secret))
     assert market.audit(verifier).deadline > market.record_of(second).deadline
@@ -356,5 +329,5 @@ def test_states_demanded_at_once_are_delivered_one_after_the_other_and_the_windo
     while market.board.disputes:
         market.skip(1)
     assert market.board.window == window + market.number - first, "only the time that was spent waiting"
-    assert proofs.delivery_wait(market.start_block(), account(market.solver)) == 0
+    assert not proofs.demands.BACKLOG.contains(market.state, account(market.solver))
     market.until("settled")

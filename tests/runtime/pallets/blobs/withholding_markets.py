@@ -20,6 +20,7 @@ from tests.runtime.pallets.private_market import keys_for
 from tests.runtime.pallets.staking.network import Network
 from tests.support.chain import TestChain, account
 
+WEEK = 28
 OUTSIDER = "//Verifier5"
 SEED = bytes([5]) * 32
 ALICE, BOB, CHARLIE = "//Alice", "//Bob", "//Charlie"
@@ -39,6 +40,9 @@ class WithholdingMarket(HolderMarket):
 
     def __init__(self, **changes: Any) -> None:
         super().__init__(holders=6, **changes)
+
+    def other_parameters(self) -> dict[str, dict[str, Any]]:
+        return {"blobs": self.figures, "disputes": {"clock_blocks": max(WEEK, self.figures["answer_blocks"])}}
 
     def checkpoints(self, mark: int = 0) -> tuple[bytes, ...]:
         roots = (tensor_root(tensor(number)) for number in range(tasks.segment_count(self.spec)))
@@ -147,7 +151,7 @@ class ValidatorHolderMarket(WithholdingMarket, Network):
         self.name = self.record_of(self.segment).placement
 
     def other_parameters(self) -> dict[str, dict[str, Any]]:
-        return {"blobs": self.figures, "consensus": {"beacon_outputs": 1}}
+        return super().other_parameters() | {"consensus": {"beacon_outputs": 1}}
 
     def answered(self) -> ValidatorHolderMarket:
         self.submit(self.solver, self.answer_demand(self.segment))
