@@ -30,7 +30,7 @@ from solvent.runtime.pallets import blobs, disputes, groups, proofs, system, tas
 from solvent.runtime.pallets.blobs.challenges import process_answers
 from solvent.runtime.pallets.blobs.placements import process_dues
 from solvent.runtime.pallets.blobs.storage import ANSWERS, CHALLENGED, DUES, POOL, Due, Fallback
-from solvent.runtime.pallets.disputes.demands import process_demands
+from solvent.runtime.pallets.disputes.deliveries import process_demands
 from solvent.runtime.pallets.disputes.storage import (
     DEMAND_DUES,
     DEMANDS,

@@ -13,8 +13,8 @@ from solvent.runtime.pallets.proofs import Audit, AuditStatus, Board, BoardPhase
 from solvent.runtime.pallets.tasks import Task, TaskStatus
 
 Action = (
-    Literal["accept", "dispute", "defend", "restore states"]  # of several roles
-    | Literal["train", "answer reports", "deliver states", "republish"]  # of a solver
+    Literal["accept", "dispute", "defend", "deliver states", "restore states"]  # of several roles
+    | Literal["train", "answer reports", "republish"]  # of a solver
     | Literal["profile", "audit", "give verdict", "open dispute", "open witness", "expose witness"]  # of a verifier
     | Literal["challenge magnitude", "take share"]
     | Literal["recheck", "reveal challenges", "check and bet", "restore bets", "reveal bets"]  # of a whistleblower
@@ -22,7 +22,15 @@ Action = (
 )
 URGENT = -1
 """The deadline of disputes and demands, which come before everything."""
-RECOVERS_STATES: set[Action] = {"dispute", "defend", "open witness", "expose witness", "restore states", "restore bets"}
+RECOVERS_STATES: set[Action] = {
+    "dispute",
+    "defend",
+    "open witness",
+    "expose witness",
+    "deliver states",
+    "restore states",
+    "restore bets",
+}
 """The actions of an auditor that come too late to demand a missing state. It is recomputed."""
 INTERRUPTIBLE: set[Action] = {"give verdict", "check and bet", "restore states", "restore bets"}
 """The actions of an auditor whose replays stop for a dispute move, or at the end of the challenge window."""
@@ -76,7 +84,14 @@ AUDIT_ACTIONS: dict[str, tuple[Action, ...]] = {
     AuditStatus.OPENED: ("defend", "give verdict"),  # after taking a share, it may still defend its earlier pass
     AuditStatus.SEALED: ("defend", "restore states"),
     AuditStatus.CALLED: ("open witness", "defend"),
-    AuditStatus.PASSED: ("expose witness", "challenge magnitude", "defend", "restore states", "take share"),
+    AuditStatus.PASSED: (
+        "expose witness",
+        "challenge magnitude",
+        "defend",
+        "deliver states",
+        "restore states",
+        "take share",
+    ),
     AuditStatus.FAILED: ("open dispute",),
     AuditStatus.DISPUTING: ("dispute", "restore states"),
     AuditStatus.ACCUSING: ("dispute", "restore states"),

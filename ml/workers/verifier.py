@@ -3,7 +3,7 @@
 ``drawn -> accept -> (beacon) -> replay -> verdict``; after a *fail* it opens the dispute and plays it to the end, after
 a *pass* it opens a witness, and at the end of the window the secret behind it (`witnesses`). Its secrets follow from
 its key, the task and the attempt, so a restarted verifier knows them again and nobody else can. It also profiles
-tolerant tasks before they are trained (`tolerant.profiling`).
+tolerant tasks before they are trained (`tolerant.profiling`), and answers demands for the states of its full audits.
 """
 
 from __future__ import annotations
@@ -15,16 +15,19 @@ from functools import partial
 from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.admission.demand_costs import are_demands_too_expensive
 from solvent.ml.workers.admission.resuming import reserve_disputes
+from solvent.ml.workers.audit.replaying import ReplayedStates
 from solvent.ml.workers.audit.withheld_checkpoints import (
     Demander,
     StateForged,
     StateMissing,
     ask_for_all,
     check_ciphertext,
+    deliver,
 )
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret, secret_of
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.duties import AUDIT_ACTIONS, Action, Duty, list_audit_duties, list_profile_duties
+from solvent.ml.workers.inputs.private_tasks import blobs_of
 from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
 from solvent.ml.workers.resources.limits import TaskRefused
@@ -79,6 +82,8 @@ class Verifier(HasStrategy):
         self.demander = Demander(session)
         self._checked_models: dict[bytes, int] = {}
         """Task -> the attempt whose placed model this verifier has checked."""
+        self._deliveries: dict[bytes, dict[bytes, str]] = {}
+        """Task -> the ``uploads`` of `deliver`."""
         self._drawn: dict[bytes, int] = {}
         """Task -> the attempt whose drawn segments have been logged and given disk space."""
         self.profiling = Auditor(session)
@@ -151,6 +156,7 @@ class Verifier(HasStrategy):
             "challenge magnitude": partial(challenge_magnitude, self.auditor, proved),
             "dispute": partial(self.auditor.play, proved),
             "defend": partial(self._defend, proved),
+            "deliver states": partial(self._deliver, proved),
             "restore states": partial(self._restore, proved, audit),
             "take share": partial(self._take_share, proved.id, proved.task, audit),
         }
@@ -169,6 +175,8 @@ class Verifier(HasStrategy):
         self.auditor.forget(current_ids)
         self.profiling.forget(current_ids)
         self._urgent &= current_ids
+        for task_id in set(self._deliveries) - current_ids:
+            self._deliveries.pop(task_id, None)
         for task_id in set(self._drawn) - current_ids:
             self._drawn.pop(task_id, None)
             self._checked_models.pop(task_id, None)
@@ -251,6 +259,14 @@ class Verifier(HasStrategy):
     def _defend(self, proved: ProvedTask) -> bool:
         """Move in the disputes about this verifier's reports and witness; returns whether it did."""
         return self.auditor.play(proved)
+
+    def _deliver(self, proved: ProvedTask) -> bool:
+        """Place the states of a full audit that are demanded of this verifier. Raises `StateMissing`."""
+        if proved.task.status != tasks.TaskStatus.DISPUTED or not read_options(self.session, proved.id).full_audit:
+            return False
+        states = ReplayedStates(self.auditor, proved)
+        uploads = self._deliveries.setdefault(proved.id, {})
+        return deliver(self.session, blobs_of(self.session, proved.id), proved.id, proved.task, states, uploads)
 
     def _give_verdict(self, proved: ProvedTask, audit: Audit) -> bool:
         if self.demander.waits(proved.id):

@@ -5,8 +5,8 @@ commits to a challenge in the window, and reveals it afterwards. It needs no reg
 that it stakes. It also checks verifiers' profiles of tolerant tasks. It joins and leaves by its own estimate of income
 (`expected_reward`), and logs why. It logs its earnings from a task when the task leaves its solver.
 
-It demands only the states of audited segments, which cost it only transaction fees. It skips any other state that the
-solver does not serve.
+It demands only the states of audited segments, which cost it only transaction fees. In a full audit those are the
+sample's, and the verifier owes them. It skips any other state that the solver does not serve.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from solvent.ml.workers.audit.commit_reveal import (
 )
 from solvent.ml.workers.audit.jackpot_bets import Bettor
 from solvent.ml.workers.audit.result_cache import ResultCache, finished_note, proof_note
-from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateForged, StateMissing
+from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateForged, StateMissing, is_owed_by_verifiers
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.duties import Action, Duty, list_profile_checks, list_recheck_actions, list_recheck_duties
 from solvent.ml.workers.expected_reward import History, Records, estimate_income
@@ -226,7 +226,7 @@ class Whistleblower(HasStrategy):
         states that its solver withholds, all at once. Return whether anything was done."""
         if self.demander.waits(proved.id):
             return False
-        free_segments = proofs.list_audited_states(proved.spec, board)
+        free_segments = proofs.list_audited_states(proved.spec, board, is_owed_by_verifiers(self.session, proved.id))
 
         def keep(segment: int) -> None:
             state = self.auditor.state_before(proved, segment)

@@ -123,12 +123,13 @@ class HolderReceiptJson(TypedDict):
 
 class DemandJson(TypedDict):
     """A demand for the checkpoint that a segment starts from. If ``byVerifier`` is true, the demander was drawn to
-    audit the segment, and the solver pays the holders. ``status`` is one of:
+    audit the segment, and the solver pays the holders. In a full audit, others demand it of the verifier that has
+    passed the segment. ``status`` is one of:
 
-    - ``asked``: the solver must respond by clock height ``deadline``.
+    - ``asked``: the worker must deliver it by clock height ``deadline``.
     - ``placing``: a committee is fetching the checkpoint.
     - ``delivered``: the checkpoint is available.
-    - ``withheld``: the solver did not deliver, and lost its proof.
+    - ``withheld``: the worker did not deliver. A solver has lost its proof, and a verifier is replaced.
     - ``void``: the proof was voided for another reason.
 
     If ``indexedFrom`` is above 0x0, events before that block are unknown, and the demand may be older than ``opened``.

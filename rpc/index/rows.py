@@ -397,7 +397,7 @@ class _Builder(RowWriter):
             self._rows[b"n" + place] = encode(DemandRow(record.task, record.segment, outcome, self._height))
 
     def _take_dispute(self, name: str, record: Any, here: bytes) -> None:
-        if name.startswith("State"):
+        if name.startswith("State") or name == "VerifierWithheld":
             self._take_demand(name, record, here)
         elif name == "DisputeOpened":
             self._rows[b"D" + record.task + dispute_key(record.dispute)] = b""

@@ -6,14 +6,14 @@ For the party whose turn it is in a dispute, ``deadline <= clock + B + 7 * D * R
 - D: the disputes about this task that the party has been in, and the reports that have accused it;
 - R: the blocks of the longest single replay of any of these disputes.
 
-A demand waits for at most one largest placement of other tasks, and J times the open deliveries of its own task,
-itself included.
+A demand waits for at most a week, and the open deliveries of its own task. Before `WEEK_SINCE` it waited for one
+largest placement of other tasks, and for its own task's deliveries once for each job of the solver.
 """
 
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
@@ -21,6 +21,7 @@ from typing import Any
 
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.profit.findings import LATE, Fault
+from solvent.bench.market.profit.world import WEEK_SINCE
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.dispute.bounds import replay_overhead, replay_time
@@ -65,8 +66,8 @@ class DeadlineBounds:
         """By task and account."""
         self._third_parties: dict[int, int] = {}
         """Dispute -> the clock height at which a challenger without a job opened it."""
-        self._open_demands = Counter[bytes]()
-        """By task."""
+        self._open_demands = defaultdict[bytes, set[int]](set)
+        """Task -> the segments whose starts are demanded."""
 
     def list_faults(self, events: Sequence[Any]) -> list[Fault]:
         """Note the events of a block, and return the deadlines that exceed their bounds after it."""
@@ -80,10 +81,10 @@ class DeadlineBounds:
             elif kind == "SegmentReported" and not event.passed:
                 self._note_accusation(state, event)
             elif kind == "StateDemanded":
-                self._open_demands[event.task] += 1
+                self._open_demands[event.task].add(event.segment)
                 faults += self._judge_demand(state, event, ended_jobs)
-            elif kind in ("StateDelivered", "StateWithheld"):
-                self._open_demands[event.task] -= 1
+            elif kind in ("StateDelivered", "StateWithheld", "VerifierWithheld"):
+                self._open_demands[event.task].discard(event.segment)
         return [*faults, *self._judge_disputes(state)]
 
     def _note_dispute(self, state: State, event: Any) -> None:
@@ -129,9 +130,12 @@ class DeadlineBounds:
         task = self.market.task(event.task)
         largest_placement = DRAW_BLOCKS + limits.maximum_bytes // limits.bytes_per_block
         delivery = DRAW_BLOCKS + _count_state_bytes(state, event.task, task) // limits.bytes_per_block
-        own_deliveries = self._open_demands[event.task] * delivery
-        jobs = _count_jobs(state, task.solver, ended_jobs)
-        allowed = limits.answer_blocks + largest_placement + jobs * own_deliveries
+        own_deliveries = len(self._open_demands[event.task]) * delivery
+        if self.market.rules.version >= WEEK_SINCE:
+            allowed = max(disputes.parameters(state).clock_blocks, limits.answer_blocks) + own_deliveries
+        else:
+            jobs = _count_jobs(state, task.solver, ended_jobs)
+            allowed = limits.answer_blocks + largest_placement + jobs * own_deliveries
         left = event.deadline - self.market.clock
         if left > allowed:
             yield Fault(LATE, "solver", detail=f"{left:,} blocks for a demanded state; at most {allowed:,}")

@@ -1,7 +1,8 @@
 """The fees that the exploit search's judge does not count as a loss: exactly those of an honest party's own calls.
 
 A call's fee is paid at once or on its job's tab, and a demand or chunk challenge also pays for its answer. Whatever
-else reaches the treasury, or is put on a tab by somebody else's call, is a loss.
+else reaches the treasury, or is put on a tab by somebody else's call, is a loss. The one exception is what the manual
+lets a solver pay for its verifiers' demands.
 """
 
 from __future__ import annotations
@@ -24,6 +25,9 @@ from solvent.runtime.pallets.workers.storage import TABS, Tab
 PAY_PER_DEMAND_FEE = 4
 """The manual says that the avoidable demands of a full audit cost at most one part in this many of the verifiers' pay,
 or else the listing fee. The workers have their own constant, so that they do not set their own limit."""
+FEE_PER_DEMAND_COST = 10
+"""The manual says that verifiers' demands cost a solver at most one part in this many of its fee, or else the listing
+fee."""
 
 
 class AccountTask(NamedTuple):
@@ -45,6 +49,10 @@ class FeeLedger:
         """The chain's count of a tab's calls after the last block."""
         self._owed = Counter[AccountTask]()
         """The part of a tab that the worker's own calls have added."""
+        self._moves = Counter[AccountTask]()
+        """The rest of a solver's tab after the last block."""
+        self._billed = Counter[AccountTask]()
+        """What its verifiers' demands have added to that, up to the manual's limit."""
         self._demand_costs = Counter[AccountTask]()
         self._demanded: dict[AccountTask, set[int]] = defaultdict(set)
         """The segments whose states a verifier has demanded."""
@@ -57,11 +65,26 @@ class FeeLedger:
         for extrinsic in sent:
             if extrinsic.ok and extrinsic.who not in self.world.members:
                 self._note_call(extrinsic, moves)
+        self._note_solvers_bills(sent)
         for job in self._tabs:
             self._tabs[job] = self._read_tab(job)
         for job, move in product(list(self._owed), moves):
             if move.reason == tab_reason(job.task) and move.account == account(job.name):
                 self.paid[job.name] += min(move.amount, self._owed.pop(job, 0))
+
+    def _note_solvers_bills(self, sent: Sequence[Sent]) -> None:
+        """Note what the verifiers' demands of a block have put on their solvers' tabs."""
+        demands = (one.call for one in sent if one.ok and isinstance(one.call, disputes.DemandState))
+        demanded = {demand.task for demand in demands if demand.secret}
+        for (who, task_id), tab in TABS.items(self.market.state):
+            job = AccountTask(self.market.names.get(who, ""), task_id)
+            added = tab.moves - self._moves[job]
+            self._moves[job] = tab.moves
+            if task_id in demanded and who == (task := self.market.task(task_id)).solver:
+                limit = max(task.estimate.solver_fee // FEE_PER_DEMAND_COST, task.estimate.listing_fee)
+                excused = max(min(added, limit - self._billed[job]), 0)
+                self._billed[job] += excused
+                self._owed[job] += excused
 
     def _note_call(self, extrinsic: Sent, moves: list[Any]) -> None:
         """Note what a successful call has paid for its answer, and has put on its tab."""

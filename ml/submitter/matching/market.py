@@ -20,7 +20,7 @@ from solvent.runtime.pallets.tasks import NO_OPTIONS, Assurance, Estimate, Optio
 from solvent.runtime.pallets.tasks.footprints import include_audit
 from solvent.runtime.pallets.tasks.pricing import largest_value
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.tasks.required_version import list_programs
+from solvent.runtime.pallets.tasks.required_version import KEEPERS_SINCE, list_programs
 from solvent.runtime.pallets.tasks.reserves import Reserves, compute_reservation, compute_reserves
 from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.stakes import covered_by
@@ -109,6 +109,8 @@ def find_needs(
     program_version, footprint = _find_version_and_footprint(client, bundle, spec, options)
     if pools.omits_frozen:
         program_version = max(program_version, tasks.FROZEN_SINCE)
+    if options.full_audit and client.read(system.RUNTIME_VERSION) >= KEEPERS_SINCE:
+        program_version = max(program_version, KEEPERS_SINCE)
     # Any option concerns the solver, but only a full audit concerns the verifiers.
     solver_version = program_version if options == NO_OPTIONS else max(program_version, tasks.OPTIONS_SINCE)
     verifier_version = solver_version if options.full_audit else program_version

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from solvent.ml.training.cancellation import ReplayCancelled
 from solvent.ml.training.checkpoints.partial_checkpoints import pack_listing
-from solvent.ml.training.checkpoints.store import checkpoint_name
+from solvent.ml.training.checkpoints.store import CheckpointStore, checkpoint_name
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner, replay, replay_forward, replay_roots
@@ -308,6 +308,25 @@ class Replayer:
             return task_inputs.store.load(checkpoint_steps(proved.spec)[segment - 1], root)
         except (ArtifactError, OSError):
             return fetch_start(self.session, task_inputs, proved.proof, segment)
+
+
+class ReplayedStates(CheckpointStore):
+    """The registered states of a proof, as its auditor has kept them."""
+
+    def __init__(self, replayer: Replayer, proved: ProvedTask) -> None:
+        task_inputs = replayer.inputs_of(proved.id, proved.spec)
+        super().__init__(task_inputs.folder, task_inputs.layout)
+        self._replayer = replayer
+        self._proved = proved
+        self._steps = checkpoint_steps(proved.spec)
+
+    def roots(self) -> dict[int, bytes]:
+        """Return the registered roots by step, whatever is on disk."""
+        return dict(zip(self._steps, self._proved.proof.checkpoints, strict=True))
+
+    def load(self, step: int, root: bytes) -> Tensors:
+        """Read or fetch a state. Raises `StateMissing`."""
+        return self._replayer.state_before(self._proved, self._steps.index(step) + 1)
 
 
 def _kept_bytes(task_inputs: TaskInputs) -> int:

@@ -4,6 +4,8 @@ A verifier first asks its node for the solver's files. If they do not arrive in 
 committee holds the state, the verifier fetches each tensor as a separate blob. If that fails too, it challenges every
 holder that signed for them and demands the state again, so that validators hold it. If a task's demands leave its
 frozen tensors out, those come from its start state.
+
+A solver answers demands. In a full audit the verifier does, in the challenge window, and the solver may be offline.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ from solvent.ml.workers.inputs.hosted_data import is_private_file
 from solvent.ml.workers.inputs.private_tasks import blobs_of, find_keys
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.service.agenda import do_all
-from solvent.ml.workers.service.session import CallFailed, Session
+from solvent.ml.workers.service.session import CallFailed, Session, read_options
 from solvent.proven import require_proven
 from solvent.runtime.commitments import chunk_count, state_tree, tensor_bytes
 from solvent.runtime.crypto import public_key
@@ -46,8 +48,10 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks
 from solvent.runtime.pallets.disputes.demands import placement_name
 from solvent.runtime.pallets.proofs import Proof
+from solvent.runtime.pallets.proofs.storage import WINDOW
 from solvent.runtime.pallets.tasks import Task, TaskSpec, first_segment
 from solvent.runtime.pallets.tasks.pricing import NETWORK_BANDWIDTH
+from solvent.runtime.pallets.tasks.required_version import are_kept_by_verifiers
 
 AGAIN_SECONDS = 1.0
 """The pause between two attempts to fetch a state."""
@@ -283,6 +287,11 @@ def _unseal(
         raise StateForged(key.segment, str(error), shown) from None
 
 
+def is_owed_by_verifiers(session: Session, task_id: bytes) -> bool:
+    """Return whether a task's states are demanded of its verifiers, not of its solver."""
+    return are_kept_by_verifiers(read_options(session, task_id), session.chain.read(tasks.NEEDS, task_id) or 0)
+
+
 @dataclass
 class Demander:
     """Demands states for an account. Mutable: it remembers since when each is missing, and whom it has challenged."""
@@ -349,14 +358,14 @@ class Demander:
         if demand is not None:
             if demand.open:
                 return is_verifier and self._wait_for(task_id, missing.segment, secret, demand)
-            # An answered demand can be repeated only if its placement was lost, or as an appeal to the validators.
-            is_lost = _status(self.session, demand) == blobs.LOST
+            # A closed demand can be repeated only if nobody holds its state, or as an appeal to the validators.
+            is_lost = _status(self.session, demand) in (blobs.LOST, blobs.FAILED, "")
             if not is_lost and not _can_appeal(self.session, missing.placement):
                 return False
         may_wait = is_early or (is_verifier and self._awaits_chunks(missing.placement))
         if may_wait and not self.is_urgent(deadline):
             return False
-        if self._is_doomed(task_id, attempt):
+        if self._is_doomed(task_id, attempt) or not (is_verifier or self._is_owed_now(task_id)):
             return False
         self.session.call("disputes", disputes.DemandState(task_id, missing.segment, secret))
         self.session.log.warn("state_demanded", task=task_id.hex(), segment=missing.segment, reason=str(missing))
@@ -366,6 +375,13 @@ class Demander:
         read = self.session.chain.read
         receipts = read(system.PARAMETERS).blobs.receipts
         return disputes.allows_demands(receipts, read(disputes.DEMANDS_SINCE), read(tasks.TASKS, task_id), segment)
+
+    def _is_owed_now(self, task_id: bytes) -> bool:
+        """Return whether somebody owes a third party a task's states. Verifiers do only in the challenge window."""
+        if not is_owed_by_verifiers(self.session, task_id):
+            return True
+        board: proofs.Board | None = self.session.chain.read(proofs.AUDITS, task_id)
+        return board is not None and board.phase == WINDOW
 
     def _awaits_chunks(self, placement: bytes) -> bool:
         """Return whether a chunk challenge of this worker is open. A verifier has time to wait for it, and does:
@@ -431,9 +447,9 @@ def deliver(
     store: CheckpointStore,
     uploads: dict[bytes, str] | None = None,
 ) -> bool:
-    """Place a task's demanded states, and return whether there was one. ``shared`` receives the blobs.
+    """Place the states of a task that this worker owes, and return whether there was one. ``shared`` gets the blobs.
 
-    Holders fetch one state at a time across all the solver's tasks, or all might arrive too late. Only a demand that
+    Holders fetch one state at a time across all the worker's tasks, or all might arrive too late. Only a demand that
     must be answered soon never waits, and none waits for a state that is still to be restored.
 
     :param uploads: placement -> the node that this process gave its blobs; it is updated. With it, an answered state is
@@ -444,7 +460,9 @@ def deliver(
     if record is not None:
         own_tasks.update(record.jobs)
     demands = {
-        key: demand for key, demand in session.chain.items(disputes.DEMANDS) if key.task in own_tasks and demand.open
+        key: demand
+        for key, demand in session.chain.items(disputes.DEMANDS)
+        if key.task in own_tasks and demand.open and _is_debtor(session, key, demand)
     }
     node = session.chain.active_url if isinstance(session.chain, CachingClient) else ""
 
@@ -461,8 +479,15 @@ def deliver(
     return do_all(partial(place, key) for key in due if key.task == task_id and demands[key].attempt == task.attempt)
 
 
+def _is_debtor(session: Session, key: disputes.DemandKey, demand: disputes.Demand) -> bool:
+    """Return whether this worker owes a demanded state."""
+    task: Task | None = session.chain.read(tasks.TASKS, key.task)
+    keeper: bytes | None = session.chain.read(disputes.DEBTORS, demand.placement)
+    return task is not None and session.account == (keeper or task.solver)
+
+
 def _list_due_answers(session: Session, demands: dict[disputes.DemandKey, disputes.Demand]) -> list[disputes.DemandKey]:
-    """Return those of a solver's open demands that it should answer now."""
+    """Return those of a worker's open demands that it should answer now."""
     unanswered = [key for key, demand in demands.items() if not demand.answered]
     if not unanswered:
         return []

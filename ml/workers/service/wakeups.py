@@ -38,7 +38,7 @@ UNREMARKABLE = (
     *("_cursor", "_counts"),
     *("progress", "curves"),
     *("_nodes", "_next_node", "_versions", "_offers", "_obsolete"),
-    *("replays", "from_reserve", "first_commitment", "summaries", "indexes", "frozen"),
+    *("replays", "from_reserve", "first_commitment", "summaries", "indexes", "frozen", "debtors", "debts", "waiters"),
     *("leases", "lease_checks", "next_checks", "watches", "silence_checks", "required_at", "knowledge_swept"),
     *("time_away", "leaves", "passed"),
 )

@@ -40,6 +40,7 @@ const TONE = {
   chunk_refused: "bad",
   state_demanded: "bad",
   state_withheld: "bad",
+  verifier_withheld: "bad",
   state_rejected: "bad",
   state_delivered: "good",
   dispute_decided: "mark",

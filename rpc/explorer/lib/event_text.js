@@ -137,11 +137,11 @@ const SENTENCES = {
   holder_registered: "{who:account} registered as a holder, with a bond of {amount:bond}.",
   holder_left: "{who:account} is no longer a holder.",
 
-  state_demanded:
-    "{who:demander} demanded the checkpoint before segment {number:segment} from the solver.{until:deadline}",
+  state_demanded: "{who:demander} demanded the checkpoint before segment {number:segment}.{until:deadline}",
   state_delivered: "The checkpoint before segment {number:segment} is now available from holders.",
   state_withheld:
     "{who:solver} withheld the checkpoint before segment {number:segment}, which {who:demander} had demanded.",
+  verifier_withheld: "{who:verifier} did not deliver the demanded checkpoint before segment {number:segment}.",
   state_rejected:
     "{who:reader} proved that {who:solver} delivered the wrong data for the checkpoint before segment {number:segment}.",
 

@@ -53,6 +53,8 @@ BOND = 1_000 * TOKEN
 SEGMENTS = 6
 PLAN = TaskTerms(segments=SEGMENTS, interval=2, audits=1, fee=7 * TOKEN, training_blocks=500, full_audit=True)
 WIDE = PLAN._replace(tensors=100)
+SAMPLED = PLAN._replace(full_audit=False, audits=SEGMENTS)
+"""Its solver owes every state, and none takes a bond in the window."""
 
 
 class Market(PalletMarket):
@@ -137,18 +139,20 @@ with_and_without_proxy = pytest.mark.parametrize("has_proxy", [False, True], ids
 
 
 @with_and_without_proxy
-def test_a_solver_without_funds_answers_every_free_demand_at_no_cost(has_proxy: bool) -> None:
+@pytest.mark.parametrize(("name", "role"), [(SOLVER, "solver"), (VERIFIER, "verifier")])
+def test_a_worker_without_funds_answers_every_free_demand_at_no_cost(has_proxy: bool, name: str, role: str) -> None:
     with Market() as market:
-        task = without_funds(market, SOLVER, has_proxy, WIDE)
+        task = without_funds(market, name, has_proxy, SAMPLED._replace(tensors=100, full_audit=name == VERIFIER))
         market.to_window(task)
-        before = market.wealth(SOLVER)
-        own_calls = market.tab(SOLVER, task).calls
+        before = market.wealth(name)
+        own_calls = market.tab(name, task).calls
+        market.calls.clear()
         market.demand_all(task)
         market.run_until(task, "settled")
-        assert [answer.fee for answer in market.sent(disputes.PlaceState)] == [0] * SEGMENTS
-        assert 0 < own_calls < TOKEN // 100
-        assert market.wealth(SOLVER) == before + market.payments(task)[account(SOLVER), "solver"] - own_calls
-        assert market.bond(SOLVER, "solver") == BOND
+        assert [(answer.who, answer.fee) for answer in market.sent(disputes.PlaceState)] == [(name, 0)] * SEGMENTS
+        assert 0 < own_calls < TOKEN // (100 if name == SOLVER else 50)
+        assert market.wealth(name) == before + market.payments(task)[account(name), role] - own_calls
+        assert market.bond(name, role) == BOND
         market.check()
 
 
@@ -225,7 +229,7 @@ def test_a_solver_checks_the_accusation_with_the_earliest_deadline_first() -> No
 @pytest.mark.parametrize("solver", ["corrupt", "withhold"])
 def test_a_verifier_without_funds_demands_states_and_refutes_a_false_proof(has_proxy: bool, solver: str) -> None:
     with Market() as market:
-        task = without_funds(market, VERIFIER, has_proxy, PLAN, solver=solver)
+        task = without_funds(market, VERIFIER, has_proxy, SAMPLED if solver == "withhold" else PLAN, solver=solver)
         market.run(lambda: account(SOLVER) in market.slashes(task))
         assert market.list_outcomes() == ([disputes.CHALLENGER_WON] if solver == "corrupt" else [])
         assert account(VERIFIER) not in market.slashes(task)
@@ -313,8 +317,9 @@ def test_a_whistleblower_that_has_only_its_bond_reveals_and_wins() -> None:
 
 def test_a_restarted_worker_that_cannot_pay_for_its_new_offer_does_its_duties() -> None:
     with Market() as market:
-        task = without_funds(market, SOLVER, False, PLAN)
+        task = without_funds(market, SOLVER, False, SAMPLED)
         market.to_window(task)
+        market.calls.clear()
         market.solver(SOLVER, price=2, bond=BOND)
         market.demand_all(task, segments=1)
         market.run_until(task, "settled")
@@ -338,7 +343,7 @@ def test_a_worker_whose_new_offer_is_kept_out_of_blocks_does_its_duties(error: E
 
     with Market() as market:
         market.start()
-        task = market.submit(SUBMITTER, PLAN)
+        task = market.submit(SUBMITTER, SAMPLED)
         market.to_window(task)
         market.solver(SOLVER, price=2, bond=BOND)
         market.set_conduct(SOLVER, filter=keep_offer_out)
@@ -382,7 +387,7 @@ def count_unpaid(market: Market, play: Callable[[], None]) -> int:
 def test_a_demander_pays_for_the_answer_and_the_receipts_and_little_more() -> None:
     with Market() as market:
         market.start()
-        task = market.submit(SUBMITTER, WIDE)
+        task = market.submit(SUBMITTER, SAMPLED._replace(tensors=100))
         market.to_window(task)
 
         def demand() -> None:
@@ -436,7 +441,7 @@ def drop_contests(_: str, call: Record) -> Record | None:
 def demanded() -> Iterator[tuple[Market, disputes.PlaceState]]:
     """A solver without a free balance, and the answer that it owes."""
     with Market() as market:
-        task = without_funds(market, SOLVER, False, PLAN)
+        task = without_funds(market, SOLVER, False, SAMPLED)
         market.to_window(task)
         market.chain.step([(SUBMITTER, disputes.DemandState(task, 1, b""))])
         with market.chain.block():
@@ -482,7 +487,7 @@ def test_a_budget_follows_a_vote_on_the_listing_fee_only_if_the_runtime_does(ver
 
 
 def test_a_budget_covers_all_that_a_demand_for_the_model_and_a_chunk_challenge_cost() -> None:
-    with Market() as market:
+    with Market(7) as market:
         market.start()
         task = market.submit(SUBMITTER, WIDE)
         market.to_window(task)
@@ -574,14 +579,12 @@ def test_a_tab_does_not_raise_what_a_stolen_key_costs_after_it_is_revoked() -> N
 @with_and_without_proxy
 def test_demands_for_48_states_of_800_tensors_cost_their_solver_nothing(has_proxy: bool) -> None:
     with Market() as market:
-        task = without_funds(market, SOLVER, has_proxy, PLAN._replace(segments=48, tensors=800))
+        task = without_funds(market, SOLVER, has_proxy, SAMPLED._replace(segments=48, audits=48, tensors=800))
         market.to_window(task)
-        coalition = (SUBMITTER, STRANGERS[0])
-        before = {name: market.wealth(name) for name in (SOLVER, *coalition)}
+        before = {name: market.wealth(name) for name in (SOLVER, SUBMITTER)}
         market.demand_all(task, segments=48)
-        assert market.step([(STRANGERS[0], disputes.DemandState(task, 49, b""))])[0].ok
         market.run_until(task, "settled")
-        assert len(market.sent(disputes.PlaceState)) == 49
+        assert len(market.sent(disputes.PlaceState)) == 49  # with the model
         assert market.wealth(SOLVER) > before[SOLVER]
-        assert all(market.wealth(name) < before[name] for name in coalition)
+        assert market.wealth(SUBMITTER) < before[SUBMITTER]
         market.check()

@@ -12,7 +12,7 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.ml.submitter.tasks.accusations import advise_on_accusation, find_accusation
-from solvent.runtime.pallets import disputes, proofs, system
+from solvent.runtime.pallets import blobs, disputes, proofs, system
 from solvent.runtime.pallets.tasks.duties import MISSED_MOVE
 from solvent.runtime.parameters import TOKEN
 
@@ -25,6 +25,7 @@ FEES = 5 * TOKEN
 """More than the transaction fees of a worker in one of these tests."""
 SUBMITTER, SOLVER, VERIFIER, SECOND, STRANGER = "//Submitter", "//Solver", "//Verifier", "//Second", "//Stranger"
 SMALL = TaskTerms(segments=2, interval=2, audits=2)
+FULL = TaskTerms(segments=3, interval=2, audits=1, full_audit=True)
 TOLERANT = TaskTerms(mode="tolerant", segments=2, interval=2, audits=2)
 
 
@@ -230,6 +231,127 @@ def test_an_accusation_stands_after_a_week_and_pays_only_the_audit(homes: Homes)
     assert {payment.role for payment in record.payments[before:]} <= {"audit_repaid", "jackpot"}
 
 
+# --- demands
+
+
+def list_demands(homes: Homes) -> list[Any]:
+    """Return the open demands, without that for the model."""
+    demands = (demand for _, demand in homes.rules.disputes.DEMANDS.items(homes.state))
+    return [demand for demand in demands if demand.open and demand.demander != account(SUBMITTER)]
+
+
+def leave_after_proof(homes: Homes, terms: TaskTerms = SMALL) -> bytes:
+    """Return a task whose solver has served nothing but its model, and is switched off."""
+    homes.set_conduct(SOLVER, shares=False)
+    task = homes.submit(SUBMITTER, terms)
+    homes.until_audit(task, "drawn")
+    homes.set_conduct(SOLVER, offline=True)
+    return task
+
+
+def demand_of_absent_solver(homes: Homes) -> bytes:
+    task = leave_after_proof(homes)
+    homes.run(lambda: list_demands(homes))
+    return task
+
+
+def demand_of_absent_verifier(homes: Homes) -> bytes:
+    task = leave_after_proof(homes, FULL)
+    homes.run(lambda: homes.board(task).phase == "window")
+    homes.set_conduct(VERIFIER, offline=True)
+    homes.join(STRANGER, "whistleblower")
+    homes.run(lambda: list_demands(homes))
+    return task
+
+
+@pytest.mark.extended
+def test_a_solver_answers_a_demand_after_almost_a_week_and_pays_for_it(homes: Homes) -> None:
+    task = leave_after_proof(homes)
+    homes.until_audit(task, "opened")
+    before = {name: homes.wealth(name) for name in (SUBMITTER, VERIFIER)}
+    homes.run(lambda: list_demands(homes))
+    homes.switch_off(WEEK - HOUR, SOLVER)
+    assert {name: homes.wealth(name) for name in before} == before
+    homes.come_back(SOLVER)
+    record = homes.run_to_status(task, "settled")
+    assert not record.slashes
+    assert homes.gain(VERIFIER) > record.estimate.verifier_fee - FEES
+
+
+@pytest.mark.extended
+def test_a_solver_that_stays_away_from_a_demand_rewards_nobody(homes: Homes) -> None:
+    task = demand_of_absent_solver(homes)
+    homes.switch_off(WEEK + 2 * HOUR, SOLVER)
+    homes.run_to_status(task, "pooled")
+    assert homes.slashed(task) == {SOLVER}
+    assert homes.paid_as(task) <= {"audit_repaid", "jackpot", "storage"}
+    assert abs(homes.gain(VERIFIER)) < FEES
+
+
+@pytest.mark.extended
+def test_a_solver_that_answers_and_goes_off_keeps_the_rest_of_its_week(homes: Homes) -> None:
+    task = demand_of_absent_solver(homes)
+    (demand,) = list_demands(homes)
+    homes.set_conduct(SOLVER, offline=False)
+    with homes.chain.block():
+        (answer,) = (call for call in homes.due(SOLVER) if isinstance(call, disputes.PlaceState))
+    homes.set_conduct(SOLVER, offline=True)
+    assert homes.step(first=[(SOLVER, answer)])[0].ok
+    homes.run(lambda: not list_demands(homes)[0].answered)
+    assert blobs.status(homes.state, demand.placement) == blobs.FAILED
+    homes.switch_off(demand.deadline - homes.clock - HOUR, SOLVER)
+    homes.come_back(SOLVER)
+    assert not homes.run_to_status(task, "settled").slashes
+
+
+@pytest.mark.extended
+def test_the_sample_of_a_full_audit_is_demanded_of_its_verifier(homes: Homes) -> None:
+    task = demand_of_absent_verifier(homes)
+    (demand,) = list_demands(homes)
+    assert disputes.DEBTORS.get(homes.state, demand.placement) == account(VERIFIER)
+    homes.switch_off(WEEK - HOUR, SOLVER, VERIFIER)
+    homes.come_back(VERIFIER)
+    assert not homes.run_to_status(task, "settled").slashes, "the solver is still off"
+    log = homes.workers[STRANGER].session.log.recent
+    (demanded,) = (fields["segment"] for name, fields in log if name == "state_demanded")
+    assert demanded in [fields["segment"] for name, fields in log if name == "segment_replayed"]
+
+
+@pytest.mark.extended
+def test_a_verifier_that_stays_away_from_a_demand_is_replaced_and_the_proof_stands(homes: Homes) -> None:
+    task = demand_of_absent_verifier(homes)
+    homes.switch_off(WEEK + HOUR, SOLVER, VERIFIER)
+    assert homes.slashed(task) == {VERIFIER}
+    assert -FEES < homes.gain(STRANGER) < 0
+    homes.verifier(SECOND, bond=BOND)
+    record = homes.run_to_status(task, "settled")
+    assert (record.solver, homes.slashed(task)) == (account(SOLVER), {VERIFIER})
+
+
+@pytest.mark.extended
+def test_nobody_owes_the_states_of_a_full_audit_before_its_window(homes: Homes) -> None:
+    task = leave_after_proof(homes, FULL)
+    homes.until_audit(task, "opened")
+    secret = homes.workers[VERIFIER].secret(task, homes.task(task).attempt)
+    demands = [(STRANGER, disputes.DemandState(task, 2, b"")), (VERIFIER, disputes.DemandState(task, 2, secret))]
+    assert [sent.code for sent in homes.chain.step(demands)] == ["NotOwed", "NotOwed"]
+
+
+@pytest.mark.extended
+def test_late_answers_use_up_one_week_and_third_parties_then_demand_only_audited_states(homes: Homes) -> None:
+    task = leave_after_proof(homes, FULL)
+    homes.run(lambda: homes.board(task).phase == "window")
+    (free,) = proofs.list_audited_states(homes.task(task).spec, homes.board(task), of_samples=True)
+    first, second = {1, 2, 3} - {free}
+    assert homes.chain.step([(STRANGER, disputes.DemandState(task, first, b""))])[0].ok
+    homes.switch_off(WEEK - HOUR, SOLVER, VERIFIER)
+    homes.come_back(VERIFIER)
+    homes.run(lambda: not list_demands(homes))
+    demands = [(STRANGER, disputes.DemandState(task, segment, b"")) for segment in (second, free)]
+    assert [sent.code for sent in homes.chain.step(demands)] == ["NotOwed", ""]
+    assert abs(list_demands(homes)[0].deadline - homes.clock - DAY) < 5
+
+
 # --- the upgrade
 
 
@@ -260,6 +382,22 @@ def test_the_upgrade_gives_a_verifier_a_week_to_answer_a_bet() -> None:
         homes.come_back(VERIFIER)
         homes.wait(20)
         homes.switch_off(WEEK, SOLVER, VERIFIER)
+        assert not homes.run_to_status(task, "settled").slashes
+        homes.check()
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("terms", [SMALL, FULL], ids=["sampled", "full"])
+def test_the_upgrade_gives_a_solver_a_week_for_an_open_demand(terms: TaskTerms) -> None:
+    with Homes(7) as homes:
+        task = leave_after_proof(homes, terms)
+        if terms.full_audit:
+            homes.run(lambda: homes.board(task).phase == "window")
+            assert homes.chain.step([(STRANGER, homes.rules.disputes.DemandState(task, 2, b""))])[0].ok
+        homes.run(lambda: list_demands(homes))
+        upgrade(homes)
+        homes.switch_off(WEEK - HOUR, SOLVER)
+        homes.come_back(SOLVER)
         assert not homes.run_to_status(task, "settled").slashes
         homes.check()
 

@@ -35,11 +35,13 @@ def test_a_solver_that_withholds_a_drawn_state_loses_its_lock_and_the_task_finds
     lock = workers.locked(market.state, account(solver), market.task)
     before = {suri: market.owned(suri) for suri in (solver, verifier, *others)}
     market.submit(verifier, market.demand(verifier))
+    fees = before[solver] - market.owned_after_tab(solver)
+    assert 0 < fees < 10**9 // 50
     assert market.record.status == "disputed"
     withheld = market.until_event(StateWithheld)
     assert (withheld.solver, withheld.demander) == (account(solver), account(verifier))
     assert market.until_void().share == 0
-    assert market.owned(solver) == before[solver] - lock
+    assert market.owned(solver) == before[solver] - lock - fees
     assert market.owned(verifier) == before[verifier]
     assert all(market.owned(suri) > before[suri] - 10**9 // 10 for suri in others), "no more than fees"
     assert market.record.status == "pooled"
@@ -260,11 +262,12 @@ def test_a_solver_has_a_week_and_the_time_for_this_tasks_earlier_deliveries_what
     market.to_window()
     take_other_jobs(market, 5)
     outsiders = [suri for suri in WHISTLEBLOWERS if suri not in market.auditors("passed")]
-    transfer, end_of_week = len(tensor(0)) // 2, market.number + 1 + WEEK
+    transfer = len(tensor(0)) // 2
     for ahead, outsider in enumerate(outsiders[:2]):
         market.submit(outsider, disputes.DemandState(market.task, ahead + 1, b""))
         deadline = market.record_of(ahead + 1).deadline
-        assert deadline == end_of_week + ahead * (BEACON_BLOCKS + transfer)
+        first_demand = proofs.board.AWAITED.get(market.state, market.task).since
+        assert deadline == first_demand + WEEK + ahead * (BEACON_BLOCKS + transfer)
         assert deadline < market.board.window < deadline + 1_000
 
 

@@ -23,9 +23,10 @@ def market() -> PrivateWithholdingMarket:
 
 def test_only_readers_demand_a_state_and_a_silent_solver_loses_as_always(market: PrivateWithholdingMarket) -> None:
     market.reject(OUTSIDER, disputes.DemandState(market.task, market.segment, b""), "NotAReader")
-    solver, before = market.solver, market.owned(market.solver)
+    solver = market.solver
     lock = workers.locked(market.state, account(solver), market.task)
     market.submit(market.verifier, market.demand(market.verifier))
+    before = market.owned_after_tab(solver)
     market.until_event(StateWithheld)
     market.until_void()
     assert market.owned(solver) == before - lock

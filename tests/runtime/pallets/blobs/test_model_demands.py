@@ -157,7 +157,7 @@ def test_the_submitter_challenges_a_false_last_segment_that_nobody_audited() -> 
     market.until_event(proofs.HearingBegan)
     market.submit(SUBMITTER, disputes.Reveal(0, last, SALT))
     voided = market.until_event(proofs.ProofVoided, 2_000)
-    assert (voided.slashed, voided.challengers, voided.share) == (stake, (account(SUBMITTER),), stake // 2)
+    assert (voided.slashed, voided.challengers, voided.share) == (stake, (account(SUBMITTER),), 0)
 
 
 class PrivateModel(PrivateWithholdingMarket):

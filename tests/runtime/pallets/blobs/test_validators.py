@@ -137,7 +137,8 @@ def test_without_holders_only_a_solver_that_declared_version_4_stakes_on_its_ans
     rules: int, is_slashed: bool
 ) -> None:
     market = ValidatorHolderMarket(rules)
-    assert market.loss_when_void() == (market.stake if is_slashed else 0)
+    fees = market.owned(market.cheat) - market.owned_after_tab(market.cheat)
+    assert market.loss_when_void() == (market.stake if is_slashed else fees)
 
 
 def test_a_verifier_that_runs_out_of_time_while_a_demand_is_open_is_not_fined() -> None:

@@ -13,6 +13,7 @@ from solvent.runtime.pallets import balances, blobs, disputes, groups, proofs, s
 from solvent.runtime.pallets.blobs.storage import CommitteeDrawn
 from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
 from solvent.runtime.pallets.disputes.storage import StateWithheld
+from solvent.runtime.pallets.workers.storage import TABS, Tab
 from solvent.runtime.parameters import TOKEN
 from tests.runtime.market.market import NAMES, SUBMITTER, secret_of
 from tests.runtime.pallets.blobs.holder_market import HolderMarket
@@ -66,6 +67,10 @@ class WithholdingMarket(HolderMarket):
         (prepaid,) = self.events(balances.HeldMoved)
         assert (prepaid.account, prepaid.to) == (account(who), balances.TREASURY)
         return int(fee + prepaid.amount)
+
+    def owned_after_tab(self, who: str) -> int:
+        """Return what a worker owns once it has paid for the demands on it."""
+        return self.owned(who) - (TABS.get(self.state, (account(who), self.task)) or Tab()).moves
 
     def answer_demand(self, segment: int, root: bytes | None = None) -> disputes.PlaceState:
         return disputes.PlaceState(self.task, segment, (root or tensor_root(tensor(segment - 1)),))
