@@ -35,7 +35,7 @@ class BlobParameters(Record):
     bytes_per_block: U63
     """Bandwidth required of holders: the time for receipts grows by one block for each such number of bytes."""
     answer_blocks: U63
-    """Time for a solver to place a state that is demanded of it."""
+    """The least time to place a demanded state. It counts only if a day is shorter (`parameters.day_blocks`)."""
     challenge_blocks: U63
     """Time for a holder to post a chunk."""
     challenge_bond: U63

@@ -205,7 +205,7 @@ ROWS = (
     Row("blobs.price", "a holder's pay per MiB", SOLV),
     Row("blobs.maximum_bytes", "largest placement", show_in("GiB", 1 << 30)),
     Row("blobs.maximum_items", "most tensors in a placement", NUMBER),
-    Row("blobs.answer_blocks", "a solver's time to answer a demand for a checkpoint"),
+    Row("blobs.answer_blocks", "the least time to answer a demand, if a day is shorter"),
     Row("blobs.challenge_blocks", "a holder's time to show that it has a file, by posting a piece of it"),
     Row("governance.launch_blocks", "interval at which the next public proposal becomes a referendum"),
     Row("governance.voting_blocks", "voting period of a referendum"),
