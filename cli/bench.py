@@ -25,7 +25,7 @@ SECTIONS = {
     ),
     "Kernels": ("functions", "cross", "exhaustive", "sanitize", "gpu"),
     "Verification": ("protocol", "audit", "disputes", "detection", "tolerance", "noise", "leaps"),
-    "Incentives": ("economics", "profit", "adversaries", "validators"),
+    "Incentives": ("economics", "profit", "adversaries", "homes", "validators"),
     "Chain and network": (
         *("network", "transfers", "capacity", "growth", "weights", "rpc", "sync", "blobs"),
         *("recovery", "referendum"),
@@ -388,6 +388,18 @@ def profit(quick: bool, as_json: bool, rules: str, costs: bool, games: int | Non
         signal.signal(signal.SIGTERM, previous_handler)
     if report.figures["lines"]:
         fail(f"runtime version {rules} can be exploited: see the findings above")
+
+
+@command.command()
+@bench_options
+@option_with_default("--seed", 1, click.IntRange(0), "Seed the homes' hours, the submissions and the draws.")
+def homes(quick: bool, as_json: bool, seed: int) -> None:
+    """Simulate a month of 20 workers that are off 16 hours a day.
+
+    Exits with 1 if a task does not settle, a stake or a model is lost, or the workers together lose money.
+    """
+    if measure("market.homes", quick, as_json, is_long=True, seed=seed).figures["faults"]:
+        fail("the market did not work with these homes: see above")
 
 
 @command.command()

@@ -266,9 +266,12 @@ class PalletMarket(Market):
 
     def submit(self, name: str, terms: TaskTerms) -> bytes:
         """Put a task on the market with the next block, and return its id."""
-        order = self.order(name, terms)
+        return self.queue(self.order(name, terms))
+
+    def queue(self, order: Order) -> bytes:
+        """Put an order on the market with the next block, and return its task's id."""
         self.publish(order)
-        self._queued += [(name, call) for call in order.calls]
+        self._queued += [(order.submitter, call) for call in order.calls]
         return order.task
 
     def final_state(self, name: str, task: bytes) -> Tensors:
