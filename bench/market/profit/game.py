@@ -69,7 +69,7 @@ class Game:
         self.judge = Judge(self.world, self.coalition)
         self._accidents = Accidents(self.world, strategy, self.judge.checks.counts, log)
         self._absences = Absences(self.world, strategy, log)
-        self._outages = Outages(self.world, strategy, log)
+        self._outages = Outages(self.world, strategy, self.judge.checks.counts, log)
         self._forger = Forger(self.world, strategy, self.judge.checks.counts)
         self._reusable: dict[bytes, Order] = {}
         """The coalition's tasks that it cancels once a proof is refuted, to submit them again."""

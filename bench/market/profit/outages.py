@@ -5,6 +5,7 @@ They may be fined for other jobs meanwhile, so the judge excuses fines. It excus
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -24,9 +25,10 @@ MISSED = (MISSED_MOVE, FOLLOW_UP.missed, OPEN_WITNESS.missed)
 class Outages:
     """Switches each honest worker off at most once in a game, and on again in a new process. Mutable."""
 
-    def __init__(self, world: World, strategy: Strategy, log: Progress) -> None:
+    def __init__(self, world: World, strategy: Strategy, counts: Counter[str], log: Progress) -> None:
         self.world = world
         self.market = world.market
+        self.counts = counts
         self.log = log
         self._tactics = [tactic for tactic in strategy.tactics if tactic.kind == "outage"]
         self._returns: dict[str, int] = {}
@@ -43,6 +45,7 @@ class Outages:
         for name, block in list(self._returns.items()):
             if block <= self.market.number:
                 self.log(f"{self.market.number:>7} {name} returns")
+                self.counts["outages that lasted until the return"] += 1
                 del self._returns[name]
                 self.market.set_conduct(name, offline=False)
                 self.market.restart(name)
@@ -67,6 +70,7 @@ class Outages:
         blocks = week_blocks(system.parameters(self.market.state)) * percent // 100
         self.log(f"{self.market.number:>7} {name} is switched off for {blocks:,} blocks")
         self._returns[name] = self.market.number + blocks
+        self.counts[f"outages of a {self.world.roles[name]}"] += 1
         self._struck.add(name)
         self.world.offline.append(name)
         self.market.set_conduct(name, offline=True)
