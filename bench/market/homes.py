@@ -186,10 +186,7 @@ class Month:
             self._plan(self.market.number + away, partial(self._fetch_model, event.task))
 
     def _note_loss(self, event: Any) -> None:
-        """Count a fine, which is at most the job's fee, or else a slash: every stake is larger than that."""
-        estimate = self.market.task(event.job).estimate
-        fee = estimate.solver_fee if event.role == workers.SOLVER else estimate.verifier_fee
-        if event.amount <= fee:
+        if self.market.is_fine(event.job, event.role, event.amount):
             self.fines[event.role] += event.amount
         else:
             name = self.market.names[event.account]

@@ -61,6 +61,11 @@ class Books:
         """Return each account's last slash in a task."""
         return {slash.account: slash.amount for slash in self.task(task).slashes}
 
+    def is_fine(self, task: bytes, role: str, amount: int) -> bool:
+        """Return whether a worker's loss in a task is at most its job's fee. A stake is larger than that."""
+        fees = self.task(task).estimate
+        return amount <= (fees.solver_fee if role == workers.SOLVER else max(fees.verifier_fee, fees.profile_fee))
+
     def dispute(self, number: int = 0) -> disputes.Dispute:
         """Return a dispute's record. Raises `UnknownDispute`."""
         dispute = disputes.DISPUTES.get(self.state, number)

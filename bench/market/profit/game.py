@@ -28,6 +28,8 @@ from solvent.errors import BlobFailed
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.workers.service.supported_runtimes import oldest_supported
 from solvent.runtime.codec import Record
+from solvent.runtime.pallets import workers
+from solvent.runtime.pallets.proofs.search import is_unstaked
 from solvent.runtime.pallets.tasks.storage import OVER
 
 MAX_BLOCKS = 500_000
@@ -187,8 +189,21 @@ class Game:
         return [*self._tasks, *self.coalition.mixed.sham_tasks, *self._forger.tasks]
 
     def _is_over(self) -> bool:
-        is_ended = all(task is None or task.status in OVER for task in map(self.world.find, self._list_tasks()))
+        is_ended = all(map(self._has_ended, self._list_tasks()))
         return is_ended and not self.coalition.backlog and not self._forger.has_calls
+
+    def _has_ended(self, task_id: bytes) -> bool:
+        """Return whether a task is over, or is the coalition's and waits for verifiers without locking any stake.
+
+        A submitter can make its own proof wait for ever, as by giving verifiers the wrong keys.
+        """
+        task = self.world.find(task_id)
+        if task is None or task.status in OVER:
+            return True
+        state = self.market.state
+        if task_id in self.judge.honest_tasks or not is_unstaked(state, task_id):
+            return False
+        return all(job != task_id for _, job in workers.LOCKS.keys(state))
 
     def _run_to_end(self) -> None:
         week = self.rules.disputes.parameters(self.market.state).clock_blocks

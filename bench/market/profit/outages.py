@@ -76,6 +76,10 @@ class Outages:
         self.market.set_conduct(name, offline=True)
 
     def _judge(self, event: Any) -> Iterator[Fault]:
+        if type(event).__name__ == "Slashed" and self.market.names.get(event.account) in self._struck:
+            if not self.market.is_fine(event.job, event.role, event.amount):
+                yield Fault(POORER, event.role, event.amount, "a stake is lost after an outage")
+            return
         name = self.market.names.get(getattr(event, "solver", None) or getattr(event, "verifier", b""), "")
         reason = getattr(event, "reason", "")
         slashed = getattr(event, "slashed", 0)
