@@ -24,7 +24,6 @@ from random import Random
 from time import process_time
 from typing import Any, cast
 
-from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.client import order_as_client
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Overrides, Rules
@@ -37,7 +36,7 @@ from solvent.ml.submitter.pricing.task_terms import TRAINING_BLOCKS
 from solvent.ml.submitter.tasks.placed_models import fetch_placed_model, read_kept
 from solvent.ml.submitter.tasks.results import read_layout
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import blobs, system, tasks, workers
+from solvent.runtime.pallets import blobs, system, workers
 from solvent.runtime.parameters import TOKEN, week_blocks
 
 HOUR = 1_800
