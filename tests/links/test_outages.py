@@ -31,7 +31,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(2 * 3600), *MARKS]
 SEED = 1
 ROUND_TRIP, MODEL_BYTES = 0.05, 1_000_000
 KILLING_SECONDS, OUTAGE_SECONDS, TASK_SECONDS = 900, 1_800, 120
-"""Each home is killed once within the first of these. Tasks are submitted until the last home has returned."""
+"""Each home is killed once within the first of these. Tasks are submitted for the first two together."""
 WORKERS = {
     "solver-1": ("solver", "//Solver"),
     "verifier-1": ("verifier", "//Verifier"),
@@ -92,16 +92,24 @@ def submit(world: World, chain: Client) -> bytes:
     return bytes.fromhex(done["task"].removeprefix("0x"))
 
 
-def plan_outages() -> list[tuple[float, str, str]]:
-    """Return (seconds, action, home) in their order."""
-    rng = Random(SEED)
-    kills = {home: rng.uniform(TASK_SECONDS, KILLING_SECONDS) for home in rng.sample(HOMES, len(HOMES))}
-    plan = [(moment, "kill", home) for home, moment in kills.items()]
-    plan += [(moment + OUTAGE_SECONDS, "switch on", home) for home, moment in kills.items()]
-    for moment in range(0, int(max(kills.values())) + OUTAGE_SECONDS, TASK_SECONDS):
-        if not kills["submitter"] <= moment <= kills["submitter"] + OUTAGE_SECONDS:
-            plan.append((moment, "submit", "submitter"))
-    return sorted(plan)
+def follow_plan() -> Iterator[tuple[str, str]]:
+    """Yield (action, home) when it is due. An outage counts from its kill, which a submission may have delayed."""
+    rng, began = Random(SEED), time.monotonic()
+    plan = [(rng.uniform(TASK_SECONDS, KILLING_SECONDS), "kill", home) for home in rng.sample(HOMES, len(HOMES))]
+    plan += [(moment, "submit", "submitter") for moment in range(0, KILLING_SECONDS + OUTAGE_SECONDS, TASK_SECONDS)]
+    off: set[str] = set()
+    while plan:
+        plan.sort()
+        moment, action, home = plan.pop(0)
+        if action == "submit" and home in off:
+            continue
+        time.sleep(max(began + moment - time.monotonic(), 0))
+        yield action, home
+        if action == "kill":
+            off.add(home)
+            plan.append((time.monotonic() - began + OUTAGE_SECONDS, "switch on", home))
+        else:
+            off.discard(home)
 
 
 def test_every_task_settles_although_each_home_is_killed_for_half_an_hour(world: World) -> None:
@@ -119,9 +127,7 @@ def test_every_task_settles_although_each_home_is_killed_for_half_an_hour(world:
         def list_statuses() -> list[str]:
             return [chain.read(tasks.TASKS, task_id).status for task_id in submitted]
 
-        began = time.monotonic()
-        for moment, action, home in plan_outages():
-            time.sleep(max(began + moment - time.monotonic(), 0))
+        for action, home in follow_plan():
             if action == "submit":
                 submitted.append(submit(world, chain))
             else:
