@@ -173,7 +173,7 @@ The [glossary](glossary.md) has more.
 
 - A worker deposits a *bond*. Each job locks a part of the bond as its *stake*, which the chain can take (*slash*).
 - An *ask* is a worker's standing offer to work at a price. The worker keeps it open by renewing a *lease*. A worker
-  that is late in renewing is *silent*. If the lease runs out, the ask *lapses*.
+  that is late in renewing is *absent*, and so is one whose ask is paused.
 - A *witness* is a hash by which a verifier shows that it has replayed. In a few audits, the verifier must post a false
   witness, a *forced error*. The verifier's *forcing secret* and a beacon select those audits.
 - A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false. Finding a forced error

@@ -114,7 +114,8 @@ class MarketParameters(Record):
     retry_blocks: U63
     """The base time between two attempts to draw a worker (`tasks.retry_after`)."""
     pool_blocks: U63
-    """How long a task waits for a draw before it expires, and a proof for the pool of verifiers that it requires."""
+    """How long a proof waits for the pool of verifiers that it requires. A task waits for a draw at least as long
+    (`tasks.lifecycle.pool_lifetime`)."""
     verifier_search_blocks: U63
     """The base time after which a proof continues without the verifiers that could not be found."""
     maximum_attempts: U32

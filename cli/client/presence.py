@@ -24,8 +24,8 @@ NOT_RECORDED = "not recorded"
 def list_workers(url: str, as_json: bool) -> None:
     """List solvers and verifiers, their prices, and when each was last seen.
 
-    A price is in nano-SOLV per gas. A silent worker is overdue with the renewal of its lease. Lapsed and paused ones
-    are not drawn for tasks.
+    A price is in nano-SOLV per gas. An absent worker has stopped, has missed an acceptance, or is overdue with the
+    renewal of its lease.
     """
     with Client(url, patience=2.0) as client:
         page = client.call("workers_list", None, PAGE_SIZE)

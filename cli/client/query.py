@@ -398,7 +398,7 @@ def timeline(url: str, as_json: bool, task: bytes, follow: bool) -> None:
 def _describe_entry(entry: dict[str, Any]) -> str:
     if entry["kind"] == "heartbeat":
         return f"step {entry['step']}, loss {entry['loss']}"
-    return "fell silent" if entry.get("fellSilent") else ""
+    return "absent for too long" if entry.get("fellSilent") else ""
 
 
 @command.command()

@@ -203,7 +203,7 @@ def _describe_protocol_terms(offer: Offer) -> list[str]:
     if needs.rules > system.FIRST_RULES:
         lines.append(
             f"It needs workers that support runtime version {needs.rules}. This network has solvers: {needs.solvers}, "
-            f"verifiers: {needs.verifiers}. Paused and lapsed ones are not counted."
+            f"verifiers: {needs.verifiers}. Absent ones are not counted."
         )
     return lines
 

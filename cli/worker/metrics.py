@@ -37,7 +37,7 @@ class WorkerCollector:
         lease = metrics.lease
         if lease is not None:
             yield _gauge("last_seen_block", "The block in which the lease was last renewed; 0 if never", lease.block)
-            yield _gauge("ask_has_lapsed", "1 if the ask has lapsed, and is not yet resumed", lease.has_lapsed)
+            yield _gauge("ask_has_lapsed", "1 if the chain has paused the ask for absence", lease.has_lapsed)
         if self._monitor is not None:
             yield from _troubles(self._monitor)
         yield from self._money()

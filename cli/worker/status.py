@@ -17,6 +17,7 @@ from solvent.extrinsics.balance_checks import require_balance
 from solvent.rpc.views.eligibility import Eligibility
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system, workers
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.pallets.workers.storage import Chunk, Worker
 
 
@@ -39,9 +40,9 @@ def read_eligibilities(client: Client, account: bytes) -> list[Eligibility]:
             terms, paused = (client.read(item, (account, role)) for item in (workers.TERMS, workers.PAUSED))
             is_paused = paused is not None
             lease = client.read(workers.LEASES, (account, role))
-            is_lapsed = lease is not None and lease.has_lapsed
+            is_overdue = presence.is_past_grace(presence.compute_due(lease, worker), clock)
             eligibilities.append(
-                Eligibility(worker, rules, leaving, network, clock, terms, is_paused, runtime_version, is_lapsed)
+                Eligibility(worker, rules, leaving, network, clock, terms, is_paused, runtime_version, is_overdue)
             )
     return eligibilities
 
@@ -101,6 +102,7 @@ def status_document(client: Client, account: bytes, processes: Sequence[dict[str
                 "capacity": eligibility.worker.capacity,
                 "paused": eligibility.is_paused,
                 **_fetch_presence(client, eligibility.worker),
+                "overdue": eligibility.is_overdue,
                 "maxStake": None if eligibility.maximum_stake is None else str(eligibility.maximum_stake),
                 "privateTasks": eligibility.takes_private,
                 "standing": not eligibility.obstacle(),
@@ -139,14 +141,14 @@ def print_status(document: dict[str, Any]) -> None:
         if not role["privateTasks"]:
             say("It is not drawn for private tasks.")
         say(f"It gets no work: {role['obstacle']}." if role["obstacle"] else "It can be drawn for tasks.")
-        is_silent = role.get("presence") == "silent"
-        if is_silent:
+        is_overdue = role.get("overdue")
+        if is_overdue:
             say(
-                f"It is silent (last seen: {show_last_seen(role)}), so it can lose its jobs and be fined. "
+                f"It is absent (last seen: {show_last_seen(role)}), so it can lose its jobs and be fined. "
                 "Start it again, or check that it reaches its node."
             )
         for job in role["jobs"]:
-            say(f"Assigned to task {job}." if is_silent else f"Working on task {job}.")
+            say(f"Assigned to task {job}." if is_overdue else f"Working on task {job}.")
         rows = [[str(count), reason] for reason, count in role["passedBy"].items()]
         if rows and not role["obstacle"]:
             print_table("", [">tasks", "not drawn because"], rows)

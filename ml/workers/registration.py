@@ -26,8 +26,7 @@ from solvent.runtime.pallets.workers import consent, presence
 from solvent.runtime.pallets.workers.storage import Worker
 from solvent.runtime.releases.versions import worker_version
 
-LAPSED = "the ask had lapsed, because this worker did not renew its lease in time"
-MISSED_ACCEPTANCE = "the chain paused it because this worker missed an acceptance"
+ABSENT = "this worker was absent: it missed an acceptance, or did not renew its lease in time"
 
 
 class BondNotPossible(SolventError):
@@ -125,12 +124,11 @@ def _state_offer(
         _state_terms(session, terms)
         _state_tolerance(session, role, offer.tolerant)
     else:
-        has_lapsed = session.has_lapsed(role)
         has_changed = _update_offer(session, record, offer, limits)
         if not has_changed:
             return record
         if is_paused_by_chain and offer.capacity:
-            session.log.warn("ask_resumed", reason=LAPSED if has_lapsed else MISSED_ACCEPTANCE)
+            session.log.warn("ask_resumed", reason=ABSENT)
 
     updated: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
     if updated is None:

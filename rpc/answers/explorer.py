@@ -11,7 +11,7 @@ from solvent.runtime.pallets.tasks import PaymentRole
 from solvent.runtime.pallets.workers import Role
 
 RoleJson = Annotated[str, Word(Role)]
-WorkerPresence = Literal["active", "silent", "lapsed", "paused"]
+WorkerPresence = Literal["active", "absent"]
 
 
 class PlaceJson(TypedDict):
@@ -104,9 +104,9 @@ class WorkerJson(TypedDict):
     verifier, and those of a defender for the solver. Both need the index; the part is also null if the index has
     earnings without their role.
 
-    Its ``presence`` is ``silent`` once its lease renewal is overdue, and ``lapsed`` once the chain has paused its ask
-    because of that. ``lastSeen`` is its last renewal. It is null if no renewal is recorded, which is always so before
-    runtime version 7 and on a development chain.
+    Its ``presence`` is ``absent`` if its ask is paused, by itself or by the chain, or if the renewal of its lease is
+    ``overdue``, so that it is probably offline. ``lastSeen`` is its last renewal. It is null if no renewal is recorded,
+    which is always so before runtime version 7 and on a development chain.
 
     Earnings before block ``indexedFrom`` are unknown.
     """
@@ -124,6 +124,7 @@ class WorkerJson(TypedDict):
     slashed: AmountJson
     rules: int
     presence: WorkerPresence
+    overdue: bool
     lastSeen: MomentJson | None
     earned: AmountJson | None
     earnedInRole: AmountJson | None
@@ -155,7 +156,7 @@ class StandingJson(TypedDict):
     """A worker's eligibility in one role. ``obstacle`` is null, or says why the worker cannot be drawn. If it can still
     be drawn for some tasks, the text says which.
 
-    Its ask is ``paused`` if it missed the deadline to accept a job, or if its lease lapsed. ``maxStake`` is
+    Its ask is ``paused`` if it missed the deadline to accept a job, or if its lease expired. ``maxStake`` is
     per job, and null if only the bond limits it."""
 
     role: RoleJson

@@ -91,7 +91,7 @@ class DrawnPoolJson(TypedDict):
     whose pool had the lowest share of all verifiers' stake.
 
     ``required`` is the stake that the task asked the pool to have. A draw waits a limited time for that much stake.
-    If ``waited_out`` is true, a draw went ahead with less, because that time ran out or verifiers' leases had lapsed.
+    If ``waited_out`` is true, a draw went ahead with less, because that time ran out or verifiers were absent.
 
     Once the task has settled, ``replaced`` is how many drawn verifiers declined, fell silent, missed a deadline or were
     refuted.

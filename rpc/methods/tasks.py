@@ -141,7 +141,7 @@ def get_task(node: NodeView, task: bytes) -> TaskDetailJson | None:
 
 @TABLE.method("tasks_silences", task=HASH)
 def get_silences(node: NodeView, task: bytes) -> list[SilenceJson]:
-    """List the workers that should accept or compute a task but seem to be offline (silent), and whether they will be
+    """List the workers that should accept or compute a task but seem to be offline (absent), and whether they will be
     replaced. The list is empty on a development chain, and before runtime version 7. It leaves out workers that do not
     support version 7."""
     return list_silences(node.ledger, node.ledger.state(), task)

@@ -11,6 +11,7 @@ from solvent.runtime.pallets.tasks.required_version import needs_slashable_solve
 from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.storage import OVER, POOLED
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, CONSENT_SINCE, accepts, takes_private, takes_tolerant
+from solvent.runtime.pallets.workers.presence import ABSENCE_SINCE
 from solvent.runtime.pallets.workers.storage import Chunk, Worker
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.state import State
@@ -37,8 +38,8 @@ class Eligibility:
     terms: workers.Terms | None = None
     is_paused: bool = False
     runtime_version: int = system.RULES_VERSION
-    is_lapsed: bool = False
-    """Whether its ask is paused because it was not renewed."""
+    is_overdue: bool = False
+    """Whether the renewal of its lease is overdue."""
 
     @property
     def maximum_stake(self) -> int | None:
@@ -64,10 +65,8 @@ class Eligibility:
             return f"it has unbonded; run `{start}` to register again"
         if worker.bond < least:
             return f"its bond of {format_amount(worker.bond)} is below the minimum of {show_amount(least, 'up')}"
-        if self.is_lapsed:
-            return f"its lease was not renewed, so its ask has lapsed; it resumes by itself once `{start}` runs"
-        if self.is_paused:
-            return f"it missed a deadline to accept, so the chain paused its ask; run `{start}` to resume"
+        if self.is_paused or (self.is_overdue and self.runtime_version >= ABSENCE_SINCE):
+            return f"it is absent, because it missed a renewal or an acceptance; it returns once `{start}` runs"
         if not worker.capacity:
             return f"it has stopped and accepts no tasks; start it with `{start}`"
         if len(worker.jobs) >= self.network.market.maximum_capacity:
@@ -89,12 +88,12 @@ class Eligibility:
             return "this account submitted the task, and cannot work on its own tasks"
         if any(entry.account == me for entry in task.slashes):
             return (
-                "this worker was drawn, but fell silent, missed a deadline or was refuted; its earnings show the slash"
+                "this worker was drawn, but was absent, missed a deadline or was refuted; its earnings show the slash"
             )
         if me == task.solver or any(entry.account == me for entry in task.payments):
             return ""
         audits = [entry.status for entry in (board.audits if board else ()) if entry.verifier == me]
-        if me in task.excluded or REPLACED in audits:
+        if me in (*task.excluded, *(tasks.PASSED.get(state, task_id) or ())) or REPLACED in audits:
             return "this worker was drawn, but declined; the `declined` line in its log gives the reason"
         if me in task.reviewers or audits:
             return ""

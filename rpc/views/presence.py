@@ -18,12 +18,8 @@ UNREAD = "unknown"
 
 
 def find_presence(state: State, worker: Worker) -> WorkerPresence:
-    """Return a worker's presence in one word. An offline one with jobs stays silent after its ask has lapsed."""
-    if presence.is_overdue(state, worker.account, worker.role):
-        return "silent"
-    if workers.PAUSED.contains(state, (worker.account, worker.role)):
-        return "lapsed"
-    return "active" if worker.capacity and worker.bond else "paused"
+    """Return a worker's presence in one word."""
+    return "absent" if not worker.bond or presence.is_absent(state, worker.account, worker.role) else "active"
 
 
 def find_last_renewal(state: State, account: bytes, role: str) -> int:

@@ -17,6 +17,7 @@ from solvent.runtime.pallets.proofs.storage import AUDITS_RUN, DRAWN, SEARCHING
 from solvent.runtime.pallets.tasks import silence as solver_silence
 from solvent.runtime.pallets.tasks.storage import ASSIGNED
 from solvent.runtime.pallets.workers import presence
+from solvent.runtime.releases.versions import as_of
 from solvent.runtime.state import State
 
 
@@ -64,7 +65,14 @@ def _find_unaccepted_jobs(state: State, task_id: bytes) -> Iterator[_SilentJob]:
 
 
 def _find_silent_jobs(state: State, task_id: bytes) -> Iterator[_SilentJob]:
-    if silence := solver_silence.find_silence(state, task_id):
+    version = system.RUNTIME_VERSION.get(state)
+    if version < presence.SINCE:
+        return
+
+    def find_extension(account: bytes) -> int:
+        return presence.compute_extension(state, account, task_id) if version >= presence.ABSENCE_SINCE else 0
+
+    if silence := as_of(version, solver_silence.find_silence)(state, task_id):
         task = tasks.require_task(state, task_id)
         heartbeat = tasks.PROGRESS.get(state, task_id)
         yield _SilentJob(
@@ -72,20 +80,22 @@ def _find_silent_jobs(state: State, task_id: bytes) -> Iterator[_SilentJob]:
             role=workers.SOLVER,
             # Of the acceptance, the chain keeps only the clock height, which is never above its block.
             last_call=max(silence.since, heartbeat.block if heartbeat else 0),
-            deadline=task.deadline,
+            deadline=task.deadline + find_extension(task.solver),
             replaceable_from=silence.replaceable_from,
-            has_replacement=partial(solver_silence.has_replacement, state, task_id),
+            has_replacement=partial(as_of(version, solver_silence.has_replacement), state, task_id),
         )
     board = proofs.AUDITS.get(state, task_id)
     for audit in board.audits if board else ():
-        if silence := verifier_silence.find_silence(state, task_id, audit.verifier):
+        if silence := as_of(version, verifier_silence.find_silence)(state, task_id, audit.verifier):
             yield _SilentJob(
                 account=audit.verifier,
                 role=workers.VERIFIER,
                 last_call=audit.accepted,
-                deadline=audit.deadline,
+                deadline=audit.deadline + find_extension(audit.verifier),
                 replaceable_from=silence.replaceable_from,
-                has_replacement=partial(verifier_silence.has_replacement, state, task_id, audit.verifier),
+                has_replacement=partial(
+                    as_of(version, verifier_silence.has_replacement), state, task_id, audit.verifier
+                ),
             )
 
 

@@ -36,6 +36,7 @@ def render_worker(node: NodeView, state: State, worker: Worker) -> WorkerJson:
         "slashed": str(worker.slashed),
         "rules": known.rules if known else system.FIRST_RULES,
         "presence": find_presence(state, worker),
+        "overdue": presence.is_overdue(state, worker.account, worker.role),
         "lastSeen": render_sighting(node.ledger, state, last_renewal) if last_renewal else None,
         "earned": earned,
         "earnedInRole": render_role_earnings(node, worker.account, worker.role),
@@ -66,9 +67,9 @@ def list_eligibilities(state: State, account: bytes) -> list[Eligibility]:
             leaving = workers.UNBONDING.get(state, (account, role)) or ()
             rules = known.rules if known else system.FIRST_RULES
             agreed = workers.TERMS.get(state, (account, role)), workers.PAUSED.contains(state, (account, role))
-            is_lapsed = presence.is_overdue(state, account, role)
+            is_overdue = presence.is_overdue(state, account, role)
             eligibilities.append(
-                Eligibility(worker, rules, leaving, network, clock, *agreed, runtime_version, is_lapsed)
+                Eligibility(worker, rules, leaving, network, clock, *agreed, runtime_version, is_overdue)
             )
     return eligibilities
 

@@ -14,7 +14,7 @@ EXCLUDED = {
     "replaced": "drawn, and then declined or replaced",
     "allowlist": "not on the allowlist",
     "price": "asking more than the price limit of {price_limit:,} nano-SOLV per gas",
-    "paused": "paused",
+    "paused": "absent",
     "version": "too old a runtime version",
     "footprint": "too little memory or disk",
     "window": "refusing a challenge window of {window:,} blocks",

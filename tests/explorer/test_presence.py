@@ -20,9 +20,9 @@ pytestmark = pytest.mark.timeout(300)
     [
         ("solver", {"solvers": 2}, "replaced in about 5 minutes if another is online"),
         ("verifier", {}, "no other verifier can take over now, and its deadline is in about 3 hours"),
-        ("solver", {"solvers": 2, "maximum_attempts": 1}, "it has until its deadline, in about 11 hours"),
+        ("solver", {"solvers": 2, "verdict_blocks": 50_000}, "it has until its deadline, in about 11 hours"),
     ],
-    ids=["replaced", "alone", "last attempt"],
+    ids=["replaced", "alone", "early deadline"],
 )
 def test_a_task_says_what_becomes_of_its_silent_worker(
     recorded: RecordedNode, window: Browser, role: str, setup: dict[str, int], words: str
@@ -32,7 +32,7 @@ def test_a_task_says_what_becomes_of_its_silent_worker(
     recorded.answers["tasks_get"] = StateNode(market).call("tasks_get", f"0x{market.task_id.hex()}")
     window.resize(PHONE)
     window.open("task/0x00")
-    window.wait_for("has been silent since block", words)
+    window.wait_for("has been absent since block", words)
     assert window.overflow() <= 0
     assert window.errors(NO_SOCKET) == []
 
@@ -56,7 +56,7 @@ def test_the_lists_show_who_has_left(recorded: RecordedNode, window: Browser, mo
     recorded.answers["explorer_validators"] = StateNode(lose_validator(monkeypatch)).call("explorer_validators")
     window.open("workers")
     window.wait_for("Last seen")
-    assert sorted(badge.text for badge in window.all("table .badge")) == ["active", "active", "lapsed"]
+    assert sorted(badge.text for badge in window.all("table .badge")) == ["absent", "active", "active"]
     window.open("validators")
     window.wait_for("Last seen", "Due blocks authored", "100\u202f% of", "Elections skip an absent validator")
     assert [badge.text for badge in window.all("table .badge")] == ["absent"]
@@ -65,7 +65,7 @@ def test_the_lists_show_who_has_left(recorded: RecordedNode, window: Browser, mo
 
 @pytest.mark.parametrize(
     ("presence", "is_seen", "words"),
-    [("active", False, "This chain cannot tell"), ("silent", True, "probably offline"), ("active", True, "for tasks")],
+    [("active", False, "This chain cannot tell"), ("absent", True, "probably offline"), ("active", True, "for tasks")],
 )
 def test_a_worker_is_called_eligible_only_if_it_is_known_to_run(
     recorded: RecordedNode, window: Browser, presence: str, is_seen: bool, words: str

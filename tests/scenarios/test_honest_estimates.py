@@ -258,17 +258,18 @@ def test_a_task_waits_for_the_pool_of_its_estimate_and_says_so(has_proof: bool) 
 
 
 @pytest.mark.thorough
-def test_an_estimate_does_not_mention_lapses_where_there_are_none() -> None:
+def test_an_estimate_does_not_mention_absence_without_leases() -> None:
     with open_market(VERIFIERS[:1], "dev", SMALL.limit, faster=1) as market:
         _, guarantee = estimate(market, SMALL)
         assert "the task waits" in guarantee.sentences[-1]
-        assert "lapse" not in guarantee.sentences[-1]
+        assert "absent" not in guarantee.sentences[-1]
 
 
-def test_lapsed_verifiers_end_the_wait_as_estimated_and_still_count_as_colluding() -> None:
+def test_absent_verifiers_end_the_wait_as_estimated_and_still_count_as_colluding() -> None:
     with open_market(price=SMALL.limit, faster=1) as market:
         order, before = estimate(market, SMALL)
         assert "the audit may go ahead below 2,500 SOLV without that wait" in before.sentences[-1]
+        assert "20% of the stake get 43% of the draws" in before.sentences[-1]
         send(market, order)
         for name in VERIFIERS[2:5]:
             market.set_conduct(name, offline=True)

@@ -1,11 +1,11 @@
 """What the exploit search's judge checks after every block: that presence is no weapon.
 
 - The chain never pauses an honest worker that is online, nor takes its job for silence, even in full blocks.
-  Nor do those keep a worker from resuming its lapsed ask.
-- Nobody's ask lapses, and nobody loses a job, sooner than the manual says.
-- Free calls are bounded: one renewal in `RENEWAL_BLOCKS`, and one ask for each lapse.
+  Nor do those keep a worker from resuming an ask that the chain has paused.
+- Nobody's ask is paused, and nobody loses a job, sooner than the manual says.
+- Free calls are bounded: one renewal in `RENEWAL_BLOCKS`, and one ask for each pause by the chain.
 - Only its owner's ask resumes an ask, and never for a draw whose beacon is known.
-- A pool's record counts no lapsed verifier, and says so if the others have less stake than the task requires.
+- A pool's record counts no paused verifier, and says so if the others have less stake than the task requires.
 
 The judge follows calls and events, and has its own constants, so that the runtime does not set its own limits.
 """
@@ -23,11 +23,14 @@ from solvent.bench.market.profit.draws import DRAWS, drawn_by
 from solvent.bench.market.profit.findings import FREE_CALLS, HASTY, OUSTED, OVERSTATED, STEPS_IN, Fault
 from solvent.bench.market.profit.world import World
 from solvent.runtime.pallets import disputes, proofs, system, workers
+from solvent.runtime.parameters import day_blocks
 
 LEASE_BLOCKS = 1_800
-"""The shortest silence after which an ask may lapse."""
+"""The shortest silence after which the chain may pause an ask."""
 RENEWAL_BLOCKS = 100
 """The shortest time between two free renewals."""
+GRACE_BLOCKS = 50
+"""The time after a due renewal from which a worker is absent."""
 
 WorkerKey = tuple[bytes, str]
 """An account and a role."""
@@ -43,14 +46,8 @@ class Attendance:
     """The clock height of its last free renewal."""
     asked: int = NEVER
     """The block of its standing ask; `NEVER` while that is paused."""
-    replaced: int = NEVER
-    """The block in which it last lost a job for silence. Its ask lapses then too."""
     price: int = 0
     is_paused_by_chain: bool = False
-    is_lapsed: bool = False
-    """Whether the chain has paused its ask for silence alone, and not for a missed acceptance."""
-    has_free_ask: bool = False
-    """Whether the chain has paused its ask, and it has been silent for a whole lease or lost a job for silence."""
 
 
 class PresenceChecks:
@@ -63,6 +60,8 @@ class PresenceChecks:
         self._workers: dict[WorkerKey, Attendance] = defaultdict(Attendance)
         self._began: dict[tuple[bytes, bytes], int] = {}
         """Task and worker -> the clock height at which its computation began."""
+        self._away = Counter[tuple[bytes, bytes]]()
+        """Task and worker -> the blocks of the absences from which it has returned to that computation."""
         self._training_deadlines: dict[bytes, int] = {}
         self._demanded: set[bytes] = set()
         """The tasks that had an open demand after the last block."""
@@ -96,10 +95,10 @@ class PresenceChecks:
         elif kind == "ProofRegistered":
             self._undrawn.add(event.task)
         elif kind == "Accepted":
-            self._began[event.task, event.solver] = self.market.clock
+            self._begin(event.task, event.solver)
             self._training_deadlines[event.task] = event.deadline
         elif kind == "AuditOpened":
-            self._began[event.task, event.verifier] = self.market.clock
+            self._begin(event.task, event.verifier)
         elif kind == "TrainingMissed" and self.market.clock < self._training_deadlines[event.task]:
             yield from self._judge_replacement(event.task, (event.solver, workers.SOLVER))
         elif kind == "VerifierReplaced" and event.reason == "fell silent":
@@ -127,8 +126,7 @@ class PresenceChecks:
             if any(_is_missed_acceptance(event, who) for event in events):
                 continue
             self.counts["lapsed asks"] += 1
-            worker.is_lapsed = True
-            if silence < LEASE_BLOCKS and worker.replaced != self.market.number:
+            if silence < LEASE_BLOCKS:
                 yield Fault(HASTY, f"{role}: its ask", detail=f"it lapses after {silence:,} blocks")
 
     def _judge_call(self, extrinsic: Sent) -> Iterator[Fault]:
@@ -139,8 +137,10 @@ class PresenceChecks:
         key = (account(extrinsic.who), call.role)
         worker = self._workers[key]
         clock = self.market.clock
-        was_away = clock - worker.seen >= LEASE_BLOCKS or worker.replaced != NEVER
-        worker.has_free_ask |= worker.is_paused_by_chain and was_away
+        if clock - worker.seen >= RENEWAL_BLOCKS + GRACE_BLOCKS:
+            for task_id, who in self._began:
+                if who == key[0]:
+                    self._away[task_id, who] += clock - worker.seen
         worker.seen = clock
         is_free = extrinsic.fee == 0
         if kind == "Renew":
@@ -153,18 +153,18 @@ class PresenceChecks:
             return
         if is_free:
             self.counts["lapsed asks resumed for free"] += 1
-        if is_free and not worker.has_free_ask:
-            yield Fault(FREE_CALLS, "set_ask", detail="the ask had not lapsed")
+        if is_free and not worker.is_paused_by_chain:
+            yield Fault(FREE_CALLS, "set_ask", detail="the chain had not paused the ask")
         asked = self.market.number if call.capacity else NEVER
         self._workers[key] = Attendance(seen=clock, renewed=worker.renewed, asked=asked, price=call.price)
 
     def _judge_returns(self) -> Iterator[Fault]:
-        """Yield the shipped workers whose lapsed asks the coalition's full block has kept paused."""
+        """Yield the shipped workers whose asks the coalition's full block has kept paused."""
         for refused in self.market.chain.refused:
             call = refused.call
             if not isinstance(call, workers.SetAsk) or refused.code != "block_full":
                 continue
-            if self._workers[account(refused.who), call.role].is_lapsed:
+            if self._workers[account(refused.who), call.role].is_paused_by_chain:
                 yield Fault(OUSTED, f"{call.role}: its return")
 
     def _judge_asks(self) -> Iterator[Fault]:
@@ -204,11 +204,14 @@ class PresenceChecks:
 
     # --- jobs
 
+    def _begin(self, task_id: bytes, who: bytes) -> None:
+        self._began[task_id, who] = self.market.clock
+        self._away[task_id, who] = 0
+
     def _judge_replacement(self, task_id: bytes, key: WorkerKey) -> Iterator[Fault]:
         """Judge the loss of a job before its deadline."""
         who, role = key
         self.counts[f"silent {role}s replaced"] += 1
-        self._workers[key].replaced = self.market.number
         if self._is_honest_and_online(who):
             yield Fault(OUSTED, f"{role}: its job")
         if objection := self._find_objection(task_id, key):
@@ -221,13 +224,15 @@ class PresenceChecks:
         floor = verdict_blocks if role == workers.VERIFIER else verdict_blocks // 2
         began = self._began[task_id, who]
         seen = max(self._workers[key].seen, began)
-        allowed = max(floor, seen - began)
+        worked = seen - began - self._away[task_id, who]
+        has_progress = worked > max(floor, 3 * RENEWAL_BLOCKS)
+        allowed = max(floor, worked, day_blocks(system.parameters(self.market.state)) if has_progress else 0)
         silence = self.market.clock - seen
         if silence < allowed:
             return f"it was silent for {silence:,} of {allowed:,} blocks"
         task = self.market.task(task_id)
         if task.status == "failed":
-            return "it had the task's last attempt"
+            return "its absence used up the task's last attempt"
         if task_id in self._demanded & self._read_demanded():
             return "a demand was open"
         others = set(workers.roster(self.market.state, role)) - {who, *task.excluded}

@@ -117,7 +117,7 @@ def _refuse_for(obstacle: str) -> None:
 
 
 def _wait_for_room(client: Client, solver: OwnWorker, footprint: tasks.Footprint) -> None:
-    """Wait until a task fits beside the solver's others. It would decline it otherwise, and never be drawn again."""
+    """Wait until a task fits beside the solver's others. It would decline it otherwise."""
     limits: workers.Limits | None = client.read(workers.LIMITS, (solver.account, solver.role))
     watch = WorkerWatch(client)
     read_footprint = cache(partial(_read_footprint, client))

@@ -23,6 +23,8 @@ FROZEN_CONDITION = (
     "The frozen weights are too large to be demanded from the solver. So the audit needs them from their hub, your URL "
     "or your node: keep them available until the task settles."
 )
+HOURS_OFF = 16
+"""The hours a day for which an estimate's example has honest verifiers switched off."""
 SEGMENTS = "Verifiers check the work in segments, the stretches between two checkpoints."
 OVERCOUNTED = (
     "The chain knows only a part of the memory that so large a program needs. It may count and draw verifiers that "
@@ -67,7 +69,7 @@ class Guarantee:
     """For a private task, what holds if only ``bad_share`` of its allowlist's stake is bad."""
     wait_seconds: int
     """How long the task waits after its proof for the pool that it requires."""
-    asks_lapse: bool = False
+    has_leases: bool = False
     """Whether verifiers that go offline lower the stake that the task waits for."""
     omits_frozen: bool = False
     """Whether the task is submitted so that its demands cover only the tensors that training changes."""
@@ -166,14 +168,23 @@ class Guarantee:
             f"Below {floor} the task waits for more verifiers, a proof for up to {longest_wait}. Then any verifier may "
             "audit it, and its certificate warns if the pool was still too small.",
         ]
-        if self.asks_lapse:
-            sentences.append(
-                "If verifiers' asks lapse after the submission, because they are offline, the audit may go ahead below "
-                f"{floor} without that wait. No probability is guaranteed then, and the certificate warns."
-            )
-        failures = "decline the audit, fall silent in it" if self.asks_lapse else "decline the audit"
+        if self.has_leases:
+            sentences += [
+                f"If verifiers are absent, the audit may go ahead below {floor} without that wait. No probability is "
+                "guaranteed then, and the certificate warns.",
+                self._describe_nights(),
+            ]
+        failures = "decline the audit, are absent from it" if self.has_leases else "decline the audit"
         sentences.append(f"Verifiers that {failures} or miss a deadline count as careless, and cause no wait.")
         return " ".join(sentences)
+
+    def _describe_nights(self) -> str:
+        honest_online = (PARTS - self.bad_share) * (24 - HOURS_OFF) // 24
+        percent = -(-100 * self.bad_share // (self.bad_share + honest_online))
+        return (
+            f"Colluders that stay online with {show_percent(self.bad_share)} of the stake get {percent}% of the draws "
+            f"if all others are off {HOURS_OFF} hours a day."
+        )
 
     def _describe_risk(self, risk: Risk) -> str:
         value = f", which deters {show_amount(risk.deterred, 'down')}" if risk.deterred else ""
@@ -194,7 +205,7 @@ class Guarantee:
         if largest is not None and largest.reason == tasks.Reason.TOLERANT:
             return " Exact mode admits more."
         if largest is not None and largest.reason == tasks.Reason.ABSENT:
-            return " Paused and lapsed verifiers count until they unbond, since they could return and collude."
+            return " Absent verifiers count until they unbond, since they could return and collude."
         return ""
 
 
@@ -237,7 +248,7 @@ def compute_guarantee(
         shrunk_risk=compute_risk(pools.catch_chance(spec, options, safe_stake), fewest_verifiers),
         allowlist_risk=allowlist_risk,
         wait_seconds=drawn.wait_blocks * slot_milliseconds // 1000,
-        asks_lapse=pools.asks_lapse,
+        has_leases=pools.has_leases,
         omits_frozen=pools.omits_frozen,
         fits_only_without_frozen=pools.fits_only_without_frozen,
         may_be_overcounted=has_small_verifiers and options.recompute and pools.has_deep_program,

@@ -13,6 +13,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.ml.submitter.matching.detection_guarantee import Guarantee, compute_guarantee
 from solvent.ml.submitter.matching.verifier_pools import Pools
+from solvent.ml.submitter.matching.worker_snapshot import read_overdue_leases
 from solvent.ml.training.precision.int8_programs import estimate_saving
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item
@@ -345,9 +346,9 @@ def find_speed_obstacle(client: Client, spec: TaskSpec, minimum_speed: int) -> s
     """Explain that too few workers promise a task's minimum speed. Empty if enough do."""
     if not minimum_speed:
         return ""
-    # Paused workers count: a development chain refuses a task for this obstacle, and its user may yet restart them.
-    lapsed = {key for key, lease in client.items(workers.LEASES) if lease.has_lapsed}
-    promises = [(key, terms.speed) for key, terms in client.items(workers.TERMS) if key not in lapsed]
+    # Stopped workers count: a development chain refuses a task for this obstacle, and its user may yet restart them.
+    offline = {key for key, lease in client.items(workers.LEASES) if lease.has_lapsed}
+    promises = [(key, terms.speed) for key, terms in client.items(workers.TERMS) if key not in offline]
     for role, count in _count_by_role(spec).items():
         speeds = sorted(speed for (_, worker_role), speed in promises if worker_role == role)
         promised_speed = speeds[-count] if len(speeds) >= count else 0
@@ -373,8 +374,9 @@ def _in_gflops(gas_per_block: int, block: BlockParameters) -> float:
 
 
 def find_active(client: Client, role: str) -> frozenset[bytes]:
-    """Return the accounts of the bonded workers in a role whose asks are neither paused nor lapsed."""
-    records = (worker for _, worker in client.items(workers.WORKERS))
+    """Return the accounts of the bonded workers in a role that are not absent."""
+    overdue = read_overdue_leases(client)
+    records = (worker for key, worker in client.items(workers.WORKERS) if key not in overdue)
     return frozenset(worker.account for worker in records if worker.role == role and worker.bond and worker.capacity)
 
 

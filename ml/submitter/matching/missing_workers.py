@@ -9,7 +9,7 @@ from solvent.ml.submitter.matching.worker_snapshot import build_state, take_work
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallets import groups, tasks, workers
-from solvent.runtime.pallets.tasks.candidates import build_dry_run
+from solvent.runtime.pallets.tasks.pool import compute_required_stake
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.releases.quotes import pool_as_of
 from solvent.runtime.state import State
@@ -38,7 +38,7 @@ def find_shortage(client: Client, task_id: bytes, task: tasks.Task) -> str:
 
     if requirements is not None and requirements.pool_stake:
         pool = _find_pool(state, task_id, task)
-        if pool is not None and pool.stake < (required := _find_required_stake(state, task, pool)):
+        if pool is not None and pool.stake < (required := compute_required_stake(requirements.pool_stake, pool)):
             return describe_shortage(pool.stake, required)
 
     # Without requirements, having any option asks for such a solver.
@@ -46,14 +46,6 @@ def find_shortage(client: Client, task_id: bytes, task: tasks.Task) -> str:
     if needs_slashable_solver and _has_only_unslashable_solvers(state):
         return f"a solver that can be slashed (none declares runtime version {consent.CONSENT_SINCE} or later)"
     return ""
-
-
-def _find_required_stake(state: State, task: tasks.Task, pool: tasks.Pool) -> int:
-    """Return the stake that a task waits for, which verifiers that have lapsed since its submission may lower."""
-    ctx = build_dry_run(state)
-    lock = tasks.reservation_of(state, task, workers.VERIFIER)
-    barred = (task.submitter, *task.excluded)
-    return tasks.Candidates(ctx, task, workers.VERIFIER, ctx.number, lock, barred).required_stake(pool)
 
 
 def _find_pool(state: State, task_id: bytes, task: tasks.Task) -> tasks.Pool | None:

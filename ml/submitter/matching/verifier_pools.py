@@ -133,8 +133,8 @@ class Pools:
         return len(sizes) <= limits.maximum_items and sum(sizes) <= limits.maximum_bytes
 
     @cached_property
-    def asks_lapse(self) -> bool:
-        """Whether the chain pauses the asks of workers that go offline."""
+    def has_leases(self) -> bool:
+        """Whether the chain notices workers that go offline."""
         return not system.has_one_author(self._state)
 
     @cached_property
@@ -154,7 +154,7 @@ class Pools:
     def _compute_bad_stake(self, pool: tasks.Pool, chosen: bool) -> int:
         """Return the stake that may be careless or collude, in units times parts.
 
-        Paused and lapsed stake counts too, or colluders could lapse before an estimate and return after it.
+        Absent stake counts too, or colluders could leave before an estimate and return after it.
         """
         stake = pool.all_stake
         if chosen:

@@ -16,7 +16,8 @@ from solvent.ml.submitter.errors import JournalUnreadable
 from solvent.ml.submitter.migrations import migrate_worker_snapshot
 from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.errors import CodecError
-from solvent.runtime.pallets import balances, caps, workers
+from solvent.runtime.pallets import balances, caps, system, workers
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.pallets.workers.consent import PAUSED
 from solvent.runtime.state import PREFIX_BYTES, Map, State, Value
 
@@ -35,7 +36,7 @@ MAPS: Sequence[Map[Any, Any]] = (
     caps.HELD,
 )
 """What a draw reads about every worker. To fetch these key by key would take thousands of calls."""
-PREFIXES = frozenset(storage_map.prefix for storage_map in MAPS)
+PREFIXES = frozenset(storage_map.prefix for storage_map in (*MAPS, workers.LEASES))
 
 
 class WorkerSnapshot(Record):
@@ -45,9 +46,22 @@ class WorkerSnapshot(Record):
     submitter: bytes
 
 
+def read_overdue_leases(client: Client) -> dict[tuple[bytes, str], workers.Lease]:
+    """Return the leases of the workers whose renewals are overdue, by account and role."""
+    leases = dict(client.items(workers.LEASES))
+    if not leases:
+        return {}
+    clock = client.read(system.CLOCK)
+    return {
+        key: leases[key]
+        for key, worker in client.items(workers.WORKERS)
+        if presence.is_past_grace(presence.compute_due(leases.get(key), worker), clock)
+    }
+
+
 def take_worker_snapshot(client: Client, submitter: bytes = b"") -> WorkerSnapshot:
-    """Read the workers from a node."""
-    entries = {}
+    """Read the workers from a node. Only overdue leases are kept, since the others would become overdue with time."""
+    entries = {workers.LEASES.key(key): encode(lease) for key, lease in read_overdue_leases(client).items()}
     rosters: dict[str, list[bytes]] = {role: [] for role in workers.ROLES}
     for storage_map in MAPS:
         if storage_map is workers.ROSTER:

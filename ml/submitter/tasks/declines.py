@@ -26,13 +26,15 @@ WHAT_TO_CHECK = (
 
 @dataclass(frozen=True)
 class Declines:
-    """The solvers that were drawn for a task and did not take it. They are never drawn for it again."""
+    """The solvers that were drawn for a task and did not take it."""
 
     count: int
     is_private: bool
     """Nobody is fined for ignoring a private task, so its record does not tell that from declining."""
     others: int | None = None
     """How many other solvers could take the task, now or once they are free; None if they were not counted."""
+    may_return: bool = False
+    """Whether a solver that was absent or lacked the data will be drawn again."""
 
     def __str__(self) -> str:
         solvers = "1 solver" if self.count == 1 else f"{self.count} solvers"
@@ -47,30 +49,35 @@ class Declines:
         advice = f"Task {task[:10]}: {self}. {WHAT_TO_CHECK}"
         if self.others != 0:
             return advice
+        if self.may_return:
+            return f"{advice} Solvers that lacked the data or were absent are asked again until the task expires."
         return (
-            f"{advice} No solver is drawn twice, so the task waits for a new one until it expires. To try the same "
+            f"{advice} They are not asked again, so the task waits for a new one until it expires. To try the same "
             f"ones again, run `solvent task cancel {task}`, which costs the listing fee, and submit it again."
         )
 
 
 def read_declines(client: Client, task_id: bytes, task: Task, at: bytes | None = None) -> Declines | None:
     """Return the declines of a task that no solver has accepted; None if there are none."""
-    if not task.excluded or task.status not in (POOLED, ASSIGNED, EXPIRED):
+    if task.status not in (POOLED, ASSIGNED, EXPIRED):
         return None
-    solvers = set(task.excluded) - set(task.reviewers)  # without the verifiers whose profile was refuted
+    passed = set(client.read(tasks.PASSED, task_id, at) or ()) - set(task.reviewers)
+    solvers = passed.union(task.excluded) - set(task.reviewers)  # without the verifiers of its profile
+    if not solvers:
+        return None
     is_private = client.read(groups.READERS, task_id, at) is not None
     if is_private:
         ended_attempts = task.attempt - 1 if task.solver else task.attempt
         count = len(solvers) - ended_attempts
     else:  # any other way to lose a task has a fine
         count = len(solvers - {slash.account for slash in task.slashes})
-    return Declines(count, is_private) if count > 0 else None
+    return Declines(count, is_private, may_return=not passed.issubset(task.excluded)) if count > 0 else None
 
 
 def count_other_solvers(client: Client, task_id: bytes, task: Task) -> int:
-    """Return how many solvers could still be drawn for a task, now or once they are free. It reads every worker."""
+    """Return how many new solvers could be drawn for a task, now or once they are free. It reads every worker."""
     state = build_state(client, take_worker_snapshot(client))
-    barred = (task.submitter, *task.excluded, *task.reviewers)
+    barred = (task.submitter, *task.excluded, *task.reviewers, *(tasks.PASSED.get(state, task_id) or ()))
     eligibility = Eligibility(state, _build_job(state, task_id, task), system.NUMBER.get(state), barred)
     no_obstacles = {None, Reason.BUSY, Reason.CHANGED}
     roster = workers.roster(state, workers.SOLVER)

@@ -72,7 +72,7 @@ class WorkerWatch:
         raise DevChainFailed(f"{subject} has given up task {name}: {reason}. {self._abandon(task_id, task)}")
 
     def _abandon(self, task_id: bytes, task: tasks.Task) -> str:
-        """Cancel a task if possible, since a worker is never drawn for it twice. Return what the user does next."""
+        """Cancel a task if possible. Return what the user does next."""
         if task.status not in (POOLED, PROFILING):
             return "It is trained. To have it audited, resume with another: `solvent worker verifier --from //Bob`"
         with suppress(BudgetExceeded):
@@ -82,9 +82,9 @@ class WorkerWatch:
 
 
 def _has_dropped(client: Client, worker: OwnWorker, task_id: bytes, task: tasks.Task) -> bool:
-    """Return whether a task waits for a worker of this role, and can no longer get this one."""
+    """Return whether a task waits for a worker of this role, and this one has given it up."""
     if task.status == POOLED:
-        return worker.account in task.excluded
+        return worker.account in (*task.excluded, *(client.read(tasks.PASSED, task_id) or ()))
     if task.status == PROFILING:
         return bool(task.deadline) and worker.account in (*task.excluded, *task.reviewers)
     board: proofs.Board | None = client.read(proofs.AUDITS, task_id)

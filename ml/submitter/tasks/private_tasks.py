@@ -20,6 +20,7 @@ from solvent.keys import account_of
 from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.ml import training
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
+from solvent.ml.submitter.matching.worker_snapshot import read_overdue_leases
 from solvent.ml.submitter.tasks.group_owners import require_known_owner
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.proven import measure_clock, read_proven, require_named_network
@@ -120,7 +121,8 @@ def explain_allowlist_shortage(client: Client, allowlist: Allowlist | None, veri
     if allowlist is None:
         return ""
     available = Counter[str]()
-    lapsed = 0
+    absent = 0
+    overdue = read_overdue_leases(client)
     not_opted_in: list[str] = []
     for account, role in product(allowlist.accounts, workers.ROLES):
         worker = client.read(workers.WORKERS, (account, role))
@@ -128,8 +130,8 @@ def explain_allowlist_shortage(client: Client, allowlist: Allowlist | None, veri
         if worker is None or not worker.bond or declared is None or declared.rules < PRIVATE_SINCE:
             continue
         lease = client.read(workers.LEASES, (account, role))
-        if lease is not None and lease.has_lapsed:
-            lapsed += 1
+        if (account, role) in overdue or (lease is not None and lease.has_lapsed):
+            absent += 1
         elif takes_private(client.read(workers.TERMS, (account, role)), declared.rules):
             available[role] += 1
         elif to_ss58(account) not in not_opted_in:
@@ -143,8 +145,8 @@ def explain_allowlist_shortage(client: Client, allowlist: Allowlist | None, veri
         f"It would wait: the {len(allowlist.accounts)} allowlisted accounts have {solvers} solvers and {verifiers} "
         f"verifiers that support runtime version {PRIVATE_SINCE}; it needs 1 and {verifiers_needed}."
     )
-    if lapsed:
-        explanation += f" Workers whose asks have lapsed are not counted: {lapsed}."
+    if absent:
+        explanation += f" Absent workers are not counted: {absent}."
     if not_opted_in:
         addresses = ", ".join(not_opted_in)
         explanation += (

@@ -1,4 +1,4 @@
-"""`Silence`: a worker that has fallen silent on a task. The node decides its outlook; this formats it."""
+"""`Silence`: a worker that is absent from a task. The node decides its outlook; this formats it."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ class Silence:
     """Until it is replaced, if that is the outlook; otherwise until its deadline."""
 
     def __str__(self) -> str:
-        silent = f"{self.role} silent since {show_moment(self.since_block, self.since_time)}"
+        absent = f"{self.role} absent since {show_moment(self.since_block, self.since_time)}"
         time_left = show_estimate(self.seconds_left)
         if self.outlook == "replacement":
             when = f"in {time_left}" if self.seconds_left else "at the chain's next check"
-            return f"{silent}; replaced {when} if another is online"
+            return f"{absent}; replaced {when} if another is online"
         if self.outlook == "no_other":
-            return f"{silent}; no other {self.role} can take over now, and its deadline is in {time_left}"
-        return f"{silent}; it has until its deadline, in {time_left}"
+            return f"{absent}; no other {self.role} can take over now, and its deadline is in {time_left}"
+        return f"{absent}; it has until its deadline, in {time_left}"
 
 
 def fetch_silences(client: Client, task_id: bytes) -> tuple[Silence, ...]:

@@ -336,10 +336,10 @@ def poll_task(client: Client, task_id: bytes) -> Snapshot | None:
 
 
 class _Diagnosis(NamedTuple):
-    """What a waiting task lacked at a block, after ``excluded`` workers had left it."""
+    """What a waiting task lacked at a block, after ``declined`` solvers had declined it."""
 
     block_number: int
-    excluded: int
+    declined: int
     shortage: str
     """The workers that it required and lacked; empty if it lacked none."""
     declines: Declines | None
@@ -449,15 +449,15 @@ class Watcher:
         if declines is None and block_number < task.pooled + FIRST_DIAGNOSIS:
             return snapshot
         diagnosis = self._diagnoses.get(task_id)
-        excluded = len(task.excluded)
+        declined = declines.count if declines else 0
         if (
             diagnosis is None
-            or diagnosis.excluded != excluded
+            or diagnosis.declined != declined
             or block_number >= diagnosis.block_number + DIAGNOSIS_BLOCKS
         ):
             if declines is not None:
                 declines = replace(declines, others=count_other_solvers(self._reader, task_id, task))
-            diagnosis = _Diagnosis(block_number, excluded, find_shortage(self._reader, task_id, task), declines)
+            diagnosis = _Diagnosis(block_number, declined, find_shortage(self._reader, task_id, task), declines)
             self._diagnoses[task_id] = diagnosis
         return replace(snapshot, shortage=diagnosis.shortage, declines=diagnosis.declines)
 
@@ -487,7 +487,7 @@ class Watcher:
         self._announced[task_id] = snapshot.silences
         for silence in announced:
             if not snapshot.over and _has_lost_job(snapshot, silence):
-                yield Waiting(f"{label}: the silent {silence.role} lost its job (now: {snapshot.stage}).")
+                yield Waiting(f"{label}: the absent {silence.role} lost its job (now: {snapshot.stage}).")
         outlooks = {(silence.account, silence.outlook) for silence in announced}
         for silence in snapshot.silences:
             if (silence.account, silence.outlook) not in outlooks:

@@ -68,7 +68,7 @@ def prepare_or_decline(
     """
     try:
         _require_terms(session, decline.task)
-        # Retried, since the submitter may still tag its keys, and a worker that declines is not drawn again.
+        # Retried, since the submitter may still tag its keys, and a solver that declines at once is not drawn again.
         require_readable(session, decline.task)
         with downloading_before(session, deadline):
             prepare()

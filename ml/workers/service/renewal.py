@@ -1,4 +1,4 @@
-"""Renewing a worker's lease, without which the chain lets its ask lapse and gives its jobs to others."""
+"""Renewing a worker's lease, without which the chain counts it as absent and gives its jobs to others."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from solvent.ml.workers.service.session import Session
 from solvent.pacing import due_at
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.workers import presence
-from solvent.runtime.state import MemoryBackend, State
 
 RENEWAL_JOB = b""
 """A job's name begins with its task's id, and this one has no task."""
@@ -37,10 +36,5 @@ def _is_due(session: Session, role: str) -> bool:
     lease: workers.Lease | None = session.chain.read(workers.LEASES, key)
     record: workers.Worker | None = session.chain.read(workers.WORKERS, key)
     session.metrics.lease = lease
-    if lease is None or record is None:
-        return False
-    state = State(MemoryBackend())
-    workers.LEASES.put(state, key, lease)
-    workers.WORKERS.put(state, key, record)
-    due = presence.renewal_due(state, *key)
+    due = presence.compute_due(lease, record)
     return due is not None and session.wake_timer.has_reached(session.chain, due)

@@ -234,13 +234,9 @@ class Session:
         if isinstance(args, disputes.Commit | profiles.Commit):  # a second commitment loses its bond
             return False
         if isinstance(args, workers.SetAsk):
-            return self.has_lapsed(args.role)
+            lease: workers.Lease | None = self.chain.read(workers.LEASES, (self.account, args.role))
+            return lease is not None and lease.has_lapsed
         return bool(registry.BY_NAME[pallet].call_of(args).operational)
-
-    def has_lapsed(self, role: str) -> bool:
-        """Return whether this account's ask has lapsed."""
-        lease: workers.Lease | None = self.chain.read(workers.LEASES, (self.account, role))
-        return lease is not None and lease.has_lapsed
 
     def _send(self, pallet: str, args: Record, anchor: Header | None = None) -> Any:
         """Submit a call after a dry run, which raises `CallFailed` before a fee is paid. Dispute moves, whose clock

@@ -40,7 +40,7 @@ function whoIsLeft(others) {
     "p",
     {},
     h("strong", {}, "No other solver could take it."),
-    " No solver is drawn twice, so the task waits for a new one until it expires. To try the same ones again, its ",
+    " They are not asked again, so the task waits for a new one until it expires. To try the same ones again, its ",
     "submitter runs ",
     h("code", {}, "solvent task cancel"),
     ", which costs the listing fee, and submits it again.",

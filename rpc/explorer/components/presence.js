@@ -10,9 +10,7 @@ const RECHECK_BLOCKS = 10;
 const PRESENCE = {
   active: ["good", "Its ask is open."],
   unknown: ["plain", "Its ask is open, but this chain cannot tell whether it is running."],
-  silent: ["bad", "The renewal of its lease is overdue."],
-  lapsed: ["plain", "Its lease was not renewed, so its ask is paused. It resumes when it runs again."],
-  paused: ["plain", "It has stopped, or missed a deadline to accept."],
+  absent: ["plain", "It has stopped, has missed an acceptance, or is overdue with the renewal of its lease."],
 };
 
 /** Call `handler` once in every `RECHECK_BLOCKS`. */
@@ -76,7 +74,7 @@ function describeSilence(silence) {
     { key: silence.account },
     `The ${format.words(silence.role)} `,
     ui.account(silence.account),
-    " has been silent since ",
+    " has been absent since ",
     time === null ? ["block ", ui.block(block)] : format.localTime(time).slice(0, 16),
     "; ",
     describeOutlook(silence),
@@ -86,6 +84,6 @@ function describeSilence(silence) {
 /** The panel on the page of a task with silent workers. */
 export function silencePanel({ silences }) {
   if (!silences?.length) return null;
-  const title = silences.length === 1 ? "A worker is silent" : `${silences.length} workers are silent`;
+  const title = silences.length === 1 ? "A worker is absent" : `${silences.length} workers are absent`;
   return ui.section(title, null, silences.map(describeSilence));
 }

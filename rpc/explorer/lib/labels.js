@@ -175,7 +175,7 @@ export const EXCLUSION = {
   replaced: "drawn and replaced",
   allowlist: "not on the allowlist",
   price: "above the price limit",
-  paused: "paused or lapsed",
+  paused: "absent",
   version: "an older runtime version",
   footprint: "too little memory or disk",
   window: "a shorter challenge window",

@@ -135,7 +135,7 @@ const skippedTaskColumns = [
 
 function eligibilityText(obstacle, presence) {
   if (obstacle) return [ui.badge("waits", "bad", "not eligible"), " ", withCode(obstacle)];
-  if (presence === "silent")
+  if (presence === "absent")
     return [ui.badge("waits", "bad", "probably offline"), " The renewal of its lease is overdue."];
   if (presence === "unknown")
     return [ui.badge("stands", "plain", "eligible if it is running"), " This chain cannot tell whether it is."];

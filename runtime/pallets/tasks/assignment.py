@@ -26,6 +26,7 @@ from solvent.runtime.pallets.tasks.lifecycle import (
     finish,
     pass_on,
     penalise_solver,
+    pool_lifetime,
     put_task,
     retry_after,
 )
@@ -83,6 +84,17 @@ def require_market_capacity(ctx: Context) -> None:
             f"the network is {lag} blocks behind with its tasks, and accepts new ones at {MAXIMUM_LAG} or "
             "fewer: submit again in a few minutes"
         )
+
+
+@PALLET.on_upgrade(8)
+def let_tasks_wait_a_week(state: State) -> None:
+    """Give the tasks that wait for a draw this version's lifetime. Their queued items only make them look sooner."""
+    lifetime = pool_lifetime(system.parameters(state))
+    queues: list[DeadlineQueue[Any]] = [LOOKS, RETRIES, TURNS]
+    for task_id in sorted({item.task for queue in queues for _, item in queue.pending(state)}):
+        task = TASKS.get(state, task_id)
+        if task is not None and task.status in DRAWS and 0 < task.deadline < task.pooled + lifetime:
+            TASKS.put(state, task_id, replace(task, deadline=task.pooled + lifetime))
 
 
 @PALLET.on_initialize

@@ -174,10 +174,11 @@ def compute_required_stake(pool_stake: int, pool: Pool) -> int:
     """Return the stake that a task waits for: its ``pool_stake``, less that of absent verifiers.
 
     A task that required half of its pool still requires half of what is left, including busy verifiers. Otherwise a
-    cheat could occupy everybody but its accomplice, and have the absent stake make up for them.
+    cheat could occupy everybody but its accomplice, and have the absent stake make up for them. A sample does not
+    see paused asks, so only that half is required of it.
     """
-    remaining = pool.stake + pool.excluded_for(Reason.BUSY).stake
-    return max(pool_stake - pool.excluded_for(Reason.ABSENT).stake, min(remaining // 2, pool_stake))
+    half = min((pool.stake + pool.excluded_for(Reason.BUSY).stake) // 2, pool_stake)
+    return half if pool.sampled else max(pool_stake - pool.excluded_for(Reason.ABSENT).stake, half)
 
 
 def estimate_pool(eligibility: Eligibility, wait_blocks: int, has_holders: bool) -> PoolEstimate:

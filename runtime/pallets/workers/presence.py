@@ -29,8 +29,10 @@ from solvent.runtime.pallets.workers.storage import (
     TIME_AWAY,
     WATCHES,
     WORKERS,
+    Lease,
     Leave,
     Watch,
+    Worker,
     parameters,
 )
 from solvent.runtime.parameters import day_blocks, week_blocks
@@ -39,6 +41,8 @@ from solvent.runtime.weights import CALLS
 
 SINCE = 7
 """The first runtime version whose workers renew their leases."""
+ABSENCE_SINCE = 8
+"""The first runtime version that draws no overdue worker, and adds time away to deadlines."""
 FELL_SILENT = "fell silent"
 """The reason that events give if a silent worker is replaced."""
 GRACE_BLOCKS = 50
@@ -88,9 +92,13 @@ def last_seen(state: State, account: bytes, role: str) -> int | None:
 def renewal_due(state: State, account: bytes, role: str) -> int | None:
     """Return the clock height from which ``renew`` is free, or None if the worker has no need to renew."""
     lease = LEASES.get(state, (account, role))
+    return None if lease is None else compute_due(lease, WORKERS.get(state, (account, role)))
+
+
+def compute_due(lease: Lease | None, worker: Worker | None) -> int | None:
+    """Return `renewal_due` from a worker's records, for clients that have read them."""
     if lease is None or not lease.interval:
         return None
-    worker = WORKERS.get(state, (account, role))
     if worker is None or not worker.bond:  # only the roster's size bounds the number of free calls
         return None
     return lease.due if worker.jobs or worker.capacity else None
@@ -98,8 +106,12 @@ def renewal_due(state: State, account: bytes, role: str) -> int | None:
 
 def is_overdue(state: State, account: bytes, role: str) -> bool:
     """Return whether a worker's renewal is so late that it is probably offline."""
-    due = renewal_due(state, account, role)
-    return due is not None and system.CLOCK.get(state) >= due + GRACE_BLOCKS
+    return is_past_grace(renewal_due(state, account, role), system.CLOCK.get(state))
+
+
+def is_past_grace(due: int | None, clock: int) -> bool:
+    """Return whether a renewal that is ``due`` at a clock height, if at all, is overdue at ``clock``."""
+    return due is not None and clock >= due + GRACE_BLOCKS
 
 
 def is_absent(state: State, account: bytes, role: str) -> bool:

@@ -123,7 +123,7 @@ class Lease(Record):
     due: U63
     """The clock height from which the next renewal is free. A first job or a roll call brings it forward."""
     expires: U63
-    """The clock height from which the ask lapses."""
+    """The clock height from which the chain pauses the ask."""
     interval: U63
     """The blocks between renewals while the worker has jobs; 0 if its release sends none."""
     has_lapsed: bool
@@ -173,7 +173,7 @@ KNOWLEDGE: Map[tuple[bytes, str], Knowledge] = PALLET.map("knowledge", tuple[Acc
 LIMITS: Map[tuple[bytes, str], Limits] = PALLET.map("limits", tuple[AccountId, str], Limits)
 """(account, role) -> its memory and disk. Without an entry, it is drawn for tasks of any size."""
 LEASES: Map[tuple[bytes, str], Lease] = PALLET.map("leases", tuple[AccountId, str], Lease)
-"""(account, role) -> its lease. Without an entry, its ask never lapses."""
+"""(account, role) -> its lease. Without an entry, it is never overdue."""
 WATCHES: Map[tuple[bytes, bytes], Watch] = PALLET.map("watches", tuple[AccountId, Hash], Watch)
 """(account, job) -> its watch. Without an entry, silence does not cost the job."""
 TIME_AWAY: Map[tuple[bytes, str], int] = PALLET.map("time_away", tuple[AccountId, str], U63)

@@ -34,9 +34,9 @@ def test_all_pages_of_workers_are_listed_with_their_presence(monkeypatch: pytest
     market = PresenceMarket(solvers=2)
     market.switch_off(market.online[0])
     market.run(LEASE_BLOCKS + 10)
-    assert "lapsed block 2" in run(StateNode(market), query, "workers")
+    assert "absent block 2" in run(StateNode(market), query, "workers")
     listed = json.loads(run(StateNode(market), query, "workers", "--json"))
-    assert sorted(worker["presence"] for worker in listed) == ["active", "active", "lapsed"]
+    assert sorted(worker["presence"] for worker in listed) == ["absent", "active", "active"]
     table = run(StateNode(market), query, "workers")
     assert all(f"{worker['account']} {int(worker['price']):,} " in table for worker in listed)
 
@@ -57,7 +57,7 @@ def test_a_chain_without_leases_is_said_not_to_record_its_workers() -> None:
     assert table.endswith("This chain does not record when workers were last seen.")
 
 
-def test_a_workers_status_says_that_it_is_silent_until_it_returns(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_workers_status_says_that_it_is_absent_until_it_returns(capsys: pytest.CaptureFixture[str]) -> None:
     market = PresenceMarket(solvers=1)
     solver = silence_worker(market, "solver")
 
@@ -66,16 +66,16 @@ def test_a_workers_status_says_that_it_is_silent_until_it_returns(capsys: pytest
         return capsys.readouterr().out
 
     silent = read_status()
-    assert "It is silent (last seen: block " in silent
+    assert "It is absent (last seen: block " in silent
     assert "Working on" not in silent
     market.online.append(solver)
     market.run(2)
     returned = read_status()
-    assert "silent" not in returned
+    assert "absent" not in returned
     assert "Working on" in returned
     market.switch_off(solver)
     assert market.run(LEASE_BLOCKS + 10, lambda: market.has_lapsed(solver))
-    assert "It is silent" in read_status()
+    assert "It is absent" in read_status()
 
 
 def test_an_absent_validator_is_shown_in_the_list_and_in_its_status(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -438,7 +438,7 @@ def test_a_solver_that_was_replaced_while_it_was_off_reports_why(
         assert proxied.direct.submit_and_wait(derive_seed("//Bob"), "workers", call).ok
     proxied.until(lambda: proxied.direct.read(tasks.TASKS, task).slashes)
     (role,) = status_document(proxied.direct, public_key(SOLVER))["roles"]
-    assert "has lapsed" in role["obstacle"]
+    assert "is absent" in role["obstacle"]
 
     proxied.start()
     proxied.turn()

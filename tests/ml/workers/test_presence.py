@@ -93,7 +93,7 @@ def test_a_worker_that_cannot_pay_resumes_its_lapsed_ask_and_keeps_it(obstacle: 
         wealth = market.wealth(SOLVER)
         market.set_conduct(SOLVER, offline=True)
         play(market, HOUR + MINUTE)
-        assert presence.has_lapsed(market.state, *KEY)
+        assert workers.PAUSED.contains(market.state, KEY)
 
         market.set_conduct(SOLVER, offline=False)
         if is_restarted:
@@ -101,7 +101,7 @@ def test_a_worker_that_cannot_pay_resumes_its_lapsed_ask_and_keeps_it(obstacle: 
         calls = [type(sent.call) for sent in play(market, HOUR + MINUTE)]
         assert calls == [workers.SetAsk, workers.Renew, workers.Renew]
         assert market.wealth(SOLVER) == wealth
-        assert "the ask had lapsed" in market.log()
+        assert "this worker was absent" in market.log()
 
 
 @pytest.mark.extended
@@ -225,15 +225,14 @@ def test_a_silent_worker_is_replaced_in_other_kinds_of_task(terms: TaskTerms, ro
 
 @pytest.mark.extended
 @pytest.mark.parametrize("role", workers.ROLES)
-def test_a_replaced_workers_ask_lapses_at_once_and_resumes_for_free(role: str) -> None:
+def test_a_replaced_worker_is_absent_and_returns_for_free(role: str) -> None:
     with open_market(SOLVERS, VERIFIERS, gas_per_block=1) as market:
         task_id, name = begin_job(market, role, 5)
         key = (account(name), role)
         market.set_conduct(name, offline=True)
         market.run(lambda: account(name) in market.slashes(task_id), blocks=30 * MINUTE)
-        assert not workers.WORKERS.get(market.state, key).capacity
+        assert presence.is_absent(market.state, *key)
         market.set_conduct(name, offline=False)
-        asks = [sent for sent in play(market, 5) if isinstance(sent.call, workers.SetAsk)]
-        assert [(sent.who, sent.fee) for sent in asks] == [(name, 0)]
-        assert workers.WORKERS.get(market.state, key).capacity
+        assert [sent.fee for sent in play(market, 5) if sent.who == name] == [0]
+        assert not presence.is_absent(market.state, *key)
         market.check()

@@ -14,13 +14,14 @@ from solvent.rpc.views import blocks
 from solvent.rpc.views import presence as presence_views
 from solvent.rpc.views.silences import list_silences
 from solvent.rpc.views.timeline import is_for_silence
+from solvent.runtime.codec import replace
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system, tasks, timestamp, workers
 from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
 from tests.rpc.absences import ABSENTEE, NOTICED, draw_worker, lose_validator, silence_worker
 from tests.rpc.state_node import StateNode
 from tests.rpc.view import View
-from tests.runtime.market.presence_market import PRICE, PresenceMarket
+from tests.runtime.market.presence_market import LONG_TASK, PRICE, PresenceMarket
 from tests.runtime.pallets.staking.lottery_network import name as validator_name
 from tests.support.chain import account
 from tests.support.validators import FIRST_SLOT, Authorities
@@ -73,9 +74,9 @@ def test_a_replacement_comes_when_it_was_announced(role: str) -> None:
     [
         ("solver", {}, "no_other"),
         ("verifier", {}, "no_other"),
-        ("solver", {"solvers": 2, "maximum_attempts": 1}, "deadline"),
+        ("solver", {"solvers": 2, "verdict_blocks": 50_000}, "deadline"),
     ],
-    ids=["lone solver", "lone verifier", "last attempt"],
+    ids=["lone solver", "lone verifier", "early deadline"],
 )
 def test_a_worker_that_will_not_be_replaced_is_shown_with_its_deadline(
     role: str, setup: dict[str, int], outlook: str
@@ -87,6 +88,19 @@ def test_a_worker_that_will_not_be_replaced_is_shown_with_its_deadline(
     assert market.run(30_000, lambda: market.worker(name).faults)
     assert 0 <= market.clock - int(silence["until"]) <= 1
     assert list_marked_events(market) == []
+
+
+@pytest.mark.parametrize("runtime", [7, system.RULES_VERSION])
+@pytest.mark.parametrize("solvers", [1, 2])
+def test_a_solver_with_progress_loses_its_task_when_its_runtime_says(runtime: int, solvers: int) -> None:
+    market = PresenceMarket(solvers, runtime=runtime, day=1_500, spec=replace(LONG_TASK, training_blocks=3_000))
+    name = market.start_training()
+    market.run(600)
+    market.switch_off(name)
+    market.run(NOTICED)
+    (silence,) = ask_silences(market)
+    assert market.run(5_000, lambda: market.worker(name).faults)
+    assert 0 <= market.clock - int(silence["until"]) <= 1
 
 
 @pytest.mark.extended(except_cases=["older worker"])
@@ -165,30 +179,29 @@ def test_an_unknown_task_has_no_silences() -> None:
     assert ask_silences(PresenceMarket()) == []
 
 
-def test_a_worker_is_listed_as_silent_then_lapsed_and_active_on_its_return(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_worker_is_listed_as_absent_and_active_on_its_return(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     market = PresenceMarket(solvers=2)
     name = market.online[0]
     last_block = market.number
     market.switch_off(name)
     market.run(LEASE_BLOCKS - 100)
-    assert ask_worker(market, name)["presence"] == "silent"
+    worker = ask_worker(market, name)
+    assert (worker["presence"], worker["overdue"]) == ("absent", True)
 
     market.run(200)
     worker = ask_worker(market, name)
-    assert (worker["presence"], worker["lastSeen"]["block"]) == ("lapsed", hex(last_block))
-    assert "has lapsed" in StateNode(market).call("workers_standing", worker["account"])["roles"][0]["obstacle"]
+    assert (worker["presence"], worker["lastSeen"]["block"]) == ("absent", hex(last_block))
+    assert "is absent" in StateNode(market).call("workers_standing", worker["account"])["roles"][0]["obstacle"]
     metrics = scrape(market, tmp_path, monkeypatch)
-    counts = [metrics["solvent_workers_by_presence", "solver", word] for word in ("active", "silent", "lapsed")]
-    assert counts == [1, 0, 1]
+    counts = [metrics["solvent_workers_by_presence", "solver", word] for word in ("active", "absent")]
+    assert counts == [1, 1]
 
     market.submit(name, workers.SetAsk("solver", PRICE, 1))
     worker = ask_worker(market, name)
     assert worker["presence"] == "active"
     assert worker["lastSeen"]["block"] == hex(market.number)
     market.submit(name, workers.SetAsk("solver", PRICE, 0))
-    assert ask_worker(market, name)["presence"] == "paused"
+    assert ask_worker(market, name)["presence"] == "absent"
 
 
 def test_a_large_roster_is_counted_in_turns(monkeypatch: pytest.MonkeyPatch) -> None:

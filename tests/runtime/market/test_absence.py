@@ -6,13 +6,14 @@ from collections.abc import Callable
 
 import pytest
 
+from solvent.bench.market.harness.rules import Rules
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import accounting, lifecycle
 from solvent.runtime.pallets.workers import presence
 from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
 from solvent.runtime.parameters import week_blocks
-from tests.runtime.market.market import BOND, NAMES, SOLVERS
+from tests.runtime.market.market import BOND, NAMES, SOLVERS, VERIFIERS
 from tests.runtime.market.presence_market import LONG_AUDIT_BLOCKS, LONG_TASK, PRICE, PresenceMarket, key_of
 from tests.support.chain import account
 
@@ -156,3 +157,27 @@ def test_a_solver_that_is_online_and_misses_its_deadline_uses_an_attempt() -> No
     market = PresenceMarket(spec=replace(LONG_TASK, training_blocks=1_000), maximum_attempts=1)
     market.start_training()
     assert market.run(1_005, lambda: market.record.status == "failed")
+
+
+@pytest.mark.parametrize("verifiers", [0, 1])
+def test_a_task_that_waits_at_the_upgrade_gets_the_week(verifiers: int) -> None:
+    market = PresenceMarket(solvers=0, verifiers=verifiers, runtime=7, pool_blocks=300)
+    market.submit_task()
+    market.run(100)
+    market.upgrade(Rules.of(system.RULES_VERSION))
+    assert market.record.deadline == market.record.pooled + 7 * 24 * 1_800
+    assert not market.run(500, lambda: market.record.status != "pooled")
+    joining = [SOLVERS[0], *VERIFIERS[verifiers:1]]
+    market.step((name, workers.Register(key_of(name)[1], BOND, PRICE, 8)) for name in joining)
+    assert draw(market) == SOLVERS[0]
+
+
+def test_a_solver_that_is_away_at_the_upgrade_keeps_its_task_for_a_day() -> None:
+    market = PresenceMarket(solvers=2, runtime=7, day=DAY)
+    solver = market.start_training()
+    market.run(600)
+    market.switch_off(solver)
+    market.run(200)
+    market.upgrade(Rules.of(system.RULES_VERSION))
+    assert not market.run(DAY - 400, lambda: market.worker(solver).faults)
+    assert market.run(400, lambda: market.worker(solver).faults)

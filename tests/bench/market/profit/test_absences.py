@@ -38,6 +38,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.pallet import CallDefinition, Context
 from solvent.runtime.pallets import balances, system, tasks, treasury, workers
 from solvent.runtime.pallets.proofs import appointments, pools
+from solvent.runtime.pallets.tasks import assignment
 from solvent.runtime.pallets.workers import consent, leases, presence
 from solvent.runtime.pallets.workers.bonds import put_worker
 from solvent.runtime.parameters import TOKEN
@@ -130,7 +131,7 @@ def draw_by_present_asks(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(
         appointments,
         "find_verifiers",
-        lambda ctx, task_id, task, board: find(ctx, task_id, task, replace(board, since=ctx.number)),
+        lambda ctx, task_id, task, board, **more: find(ctx, task_id, task, replace(board, since=ctx.number), **more),
     )
 
 
@@ -141,9 +142,9 @@ def shorten_leases(patch: pytest.MonkeyPatch) -> None:
 def shorten_allowances(patch: pytest.MonkeyPatch) -> None:
     compute = presence._compute_allowance
 
-    def mutated(*args: Any) -> tuple[int, int]:
-        since, until = compute(*args)
-        return since, until - 10
+    def mutated(*args: Any) -> presence._Allowance:
+        allowance = compute(*args)
+        return allowance._replace(until=allowance.until - 10)
 
     patch.setattr(presence, "_compute_allowance", mutated)
 
@@ -237,12 +238,12 @@ def test_a_broken_rule_is_noticed(name: str, monkeypatch: pytest.MonkeyPatch) ->
 @pytest.mark.extended
 @pytest.mark.thorough
 @pytest.mark.parametrize("is_broken", [False, True])
-def test_a_replacement_in_the_last_attempt_is_noticed(is_broken: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_absence_that_uses_an_attempt_is_noticed(is_broken: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(TIMES["market"], "maximum_attempts", 1)
     if is_broken:
-        ignore_exemptions(monkeypatch)
+        monkeypatch.setattr(assignment, "pass_on", lambda ctx, task, why, may_return: tasks.drop_solver(ctx, task, why))
     details = [fault.detail for fault in Game(Rules.of(VERSION), GAMES["a silent solver"]).play().faults]
-    assert details == (["it had the task's last attempt"] if is_broken else [])
+    assert details == (["its absence used up the task's last attempt"] if is_broken else [])
 
 
 @pytest.mark.extended

@@ -34,7 +34,7 @@ def test_a_silence_is_announced_once_and_shown_until_the_worker_returns(role: st
     node = StateNode(market)
     watcher = Watcher(cast(Client, node))
     snapshot = poll(watcher, market)
-    assert str(snapshot).startswith(f"{role} silent since block ")
+    assert str(snapshot).startswith(f"{role} absent since block ")
     assert str(snapshot).endswith(f"; replaced in about {minutes} minutes if another is online")
 
     (notice,) = watcher.advise(market.task_id, snapshot)
@@ -68,7 +68,7 @@ def test_a_log_says_once_that_a_silent_worker_lost_its_job(role: str, stage: str
     (notice,) = watcher.advise(market.task_id, poll(watcher, market))
     output = io.StringIO()
     TrainingBar("model", [1], output)(notice)
-    assert f"the silent {role} lost its job (now: {stage})." in output.getvalue()
+    assert f"the absent {role} lost its job (now: {stage})." in output.getvalue()
     assert list(watcher.advise(market.task_id, poll(watcher, market))) == []
 
 
@@ -93,7 +93,7 @@ def test_a_worker_that_is_silent_before_it_accepts_is_shown(role: str) -> None:
     market.switch_off(draw_worker(market, role))
     market.run(NOTICED)
     stage = poll(Watcher(cast(Client, StateNode(market))), market).stage
-    assert stage.startswith(f"{role} silent since block ")
+    assert stage.startswith(f"{role} absent since block ")
     assert "it has until its deadline" in stage
 
 
@@ -117,7 +117,7 @@ def test_a_node_that_refuses_to_list_silences_is_still_followed() -> None:
     ],
 )
 def test_only_a_replacement_is_called_one(outlook: str, seconds: int, words: str) -> None:
-    assert str(Silence("", "solver", 1_200, None, outlook, seconds)) == f"solver silent since block 1,200; {words}"
+    assert str(Silence("", "solver", 1_200, None, outlook, seconds)) == f"solver absent since block 1,200; {words}"
 
 
 def test_a_time_is_local_and_has_its_date_unless_that_is_today() -> None:

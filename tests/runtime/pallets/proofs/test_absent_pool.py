@@ -131,8 +131,8 @@ def test_a_large_busy_bond_does_not_raise_the_minimum() -> None:
 
 @pytest.mark.extended
 @pytest.mark.thorough
-def test_a_proof_waits_for_no_absent_stake_if_its_pool_is_sampled() -> None:
-    market = start_training()
+def test_a_task_waits_for_no_absent_stake_if_its_pool_is_sampled() -> None:
+    market = PresenceMarket(verifiers=6)
     let_lapse(market, LEAVING)
     bond = workers.parameters(market.state).minimum_bond
     for first in range(6, 257, 100):
@@ -140,4 +140,5 @@ def test_a_proof_waits_for_no_absent_stake_if_its_pool_is_sampled() -> None:
         market.step((SUBMITTER, balances.Transfer(account(name), 2 * bond)) for name in names)
         market.step((name, workers.Register("verifier", bond, PRICE, 0)) for name in names)
     assert len(workers.roster(market.state, "verifier")) == 257
+    market.start_training(pool_stake=HALF)
     assert is_drawn_at_once(market)

@@ -1,19 +1,21 @@
-"""Estimates and diagnoses do not count on workers whose asks have lapsed."""
+"""Estimates and diagnoses do not count on absent workers."""
 
 from __future__ import annotations
 
 from typing import cast
 
-from solvent.amounts import show_amount
 from solvent.client import Client
 from solvent.ml.submitter.matching.market import find_obstacle, find_speed_obstacle, find_supporting
 from solvent.ml.submitter.matching.missing_workers import find_shortage
+from solvent.ml.submitter.matching.worker_snapshot import build_state, take_worker_snapshot
+from solvent.ml.submitter.tasks.declines import read_declines
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, explain_allowlist_shortage
 from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.pallets.tasks.reserves import NO_RESERVES
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
 from tests.rpc.state_node import StateNode
-from tests.runtime.market.market import BOND, SOLVERS, VERIFIERS
+from tests.runtime.market.market import BOND, NAMES, SOLVERS, VERIFIERS
 from tests.runtime.market.presence_market import LONG_TASK, PresenceMarket, key_of
 from tests.support.chain import account
 
@@ -25,7 +27,7 @@ def lapse(market: PresenceMarket, *names: str) -> None:
     market.run(LEASE_BLOCKS + 10)
 
 
-def test_a_lapsed_solver_meets_no_requirement() -> None:
+def test_an_absent_solver_meets_no_requirement() -> None:
     market = PresenceMarket()
     client = cast(Client, StateNode(market))
     allowlist = Allowlist("", tuple(map(account, market.online)))
@@ -37,7 +39,7 @@ def test_a_lapsed_solver_meets_no_requirement() -> None:
     lapse(market, SOLVERS[0])
     assert not find_supporting(client, workers.SOLVER, tasks.OPTIONS_SINCE)
     assert find_speed_obstacle(client, LONG_TASK, SPEED).startswith("It would wait for a solver")
-    assert "lapsed are not counted: 1" in explain_allowlist_shortage(client, allowlist, 1)
+    assert "Absent workers are not counted: 1" in explain_allowlist_shortage(client, allowlist, 1)
     market.submit_task()
     footprint = client.read(tasks.FOOTPRINTS, market.task_id)
     obstacle = find_obstacle(client, LONG_TASK, market.record.estimate, NO_RESERVES, footprint)
@@ -52,17 +54,31 @@ def test_the_speed_of_a_stopped_solver_still_counts() -> None:
     assert find_speed_obstacle(cast(Client, StateNode(market)), LONG_TASK, SPEED) == ""
 
 
-def test_a_task_is_not_said_to_wait_for_verifiers_that_lapsed_after_its_submission() -> None:
+def test_a_task_is_not_said_to_wait_for_verifiers_that_left_after_its_submission() -> None:
     market = PresenceMarket(solvers=0, verifiers=3)
     market.submit_task(pool_stake=2 * BOND)
     lapse(market, *VERIFIERS[:2])
     assert find_shortage(cast(Client, StateNode(market)), market.task_id, market.record) == ""
 
 
-def test_a_task_is_said_to_wait_for_verifiers_that_lapsed_before() -> None:
-    market = PresenceMarket(verifiers=3)
-    lapse(market, *VERIFIERS[:2])
-    market.submit_task(pool_stake=2 * BOND)
-    assert not market.run(100, lambda: market.record.solver)
-    shortage = find_shortage(cast(Client, StateNode(market)), market.task_id, market.record)
-    assert shortage.startswith(f"verifiers with {show_amount(2 * BOND)} of stake")
+def test_a_snapshot_keeps_who_was_overdue_when_it_was_taken() -> None:
+    market = PresenceMarket(verifiers=2)
+    client = cast(Client, StateNode(market))
+    market.switch_off(VERIFIERS[0])
+    market.run(LEASE_BLOCKS // 2 + presence.GRACE_BLOCKS + 10)
+    assert find_supporting(client, workers.VERIFIER, tasks.OPTIONS_SINCE) == {account(VERIFIERS[1])}
+    snapshot = take_worker_snapshot(client)
+    lapse(market, VERIFIERS[1])
+    state = build_state(client, snapshot)
+    assert [presence.is_absent(state, *key_of(name)) for name in VERIFIERS[:2]] == [True, False]
+
+
+def test_a_solver_that_lacked_the_data_is_said_to_be_asked_again() -> None:
+    market = PresenceMarket()
+    market.submit_task()
+    assert market.run(50, lambda: market.record.solver)
+    market.run(market.record.deadline - market.clock - 5)
+    market.submit(NAMES[market.record.solver], tasks.Decline(market.task_id))
+    declines = read_declines(cast(Client, StateNode(market)), market.task_id, market.record)
+    assert declines is not None
+    assert (declines.count, declines.may_return) == (1, True)
