@@ -342,7 +342,7 @@ export interface MethodTypes {
    */
   "tasks_score": { params: [task: string] | { task: string }; result: Score | null };
   /**
-   * List the workers that should accept or compute a task but seem to be offline (silent), and whether they will be
+   * List the workers that should accept or compute a task but seem to be offline (absent), and whether they will be
    * replaced. The list is empty on a development chain, and before runtime version 7. It leaves out workers that do
    * not support version 7.
    */
@@ -510,6 +510,12 @@ export interface CallTypes {
    */
   "workers.set_terms": { role: string; maximum_stake: Integer; private: boolean; longest_window: Integer; speed: Integer };
   /**
+   * Be drawn in `role` for tolerant tasks too, or no longer.
+   * - `role`: `solver` or `verifier`.
+   * - `takes`: Whether it takes tolerant tasks.
+   */
+  "workers.take_tolerant": { role: string; takes: boolean };
+  /**
    * Show that this worker still runs in `role`.
    * - `role`: `solver` or `verifier`.
    */
@@ -616,13 +622,6 @@ export interface CallTypes {
    */
   "tasks.submit_counted": { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer };
   /**
-   * Have holders store the task's samples (a blob of `data_size` bytes), step scalars and start state until it is
-   * over.
-   * - `task`: The task's id.
-   * - `data_size`: The size of the samples' blob, in bytes.
-   */
-  "tasks.place_data": { task: Bytes; data_size: Integer };
-  /**
    * Accept an assignment. The training deadline starts.
    * - `task`: The task's id.
    */
@@ -661,6 +660,21 @@ export interface CallTypes {
    * - `locations`: The new URLs, at most `MAXIMUM_LOCATIONS`.
    */
   "tasks.locate": { task: Bytes; locations: Array<{ root: Bytes; url: string }> };
+  /**
+   * Have holders or validators store the task's samples (a blob of `data_size` bytes), step scalars and start state
+   * until it is over, and reserve room for its model.
+   * - `task`: The task's id.
+   * - `data_size`: The size of the samples' blob, in bytes.
+   */
+  "tasks.place_data": { task: Bytes; data_size: Integer };
+  /**
+   * Do as `PlaceData` on a network without holders, but leave out the inputs that the task's URLs serve.
+   * - `task`: The task's id.
+   * - `data_size`: The size of the samples' blob, in bytes.
+   * - `hosted`: The inputs to leave out: 0 for the samples, 1 for the step scalars, and from 2 the start's tensors by
+   *   name.
+   */
+  "tasks.place_unhosted": { task: Bytes; data_size: Integer; hosted: Array<Integer> };
   /**
    * Name the blob that holds the loss of each of the task's steps, as little-endian f32.
    * - `task`: The task's id.
@@ -759,6 +773,12 @@ export interface CallTypes {
    */
   "disputes.play": { dispute: Integer; number: Integer; move: { tag: "SegmentRoot"; root: Bytes; first_path: Array<Bytes>; last_path: Array<Bytes> } | { tag: "StepRoot"; root: Bytes; last_path: Array<Bytes>; before: Bytes; before_path: Array<Bytes> } | { tag: "TraceRoot"; root: Bytes; first_path: Array<Bytes>; registers: Bytes; last_path: Array<Bytes> } | { tag: "Reveal"; nodes: Array<Bytes> } | { tag: "Select"; position: Integer } | { tag: "PostChunk"; chunk: Bytes } | { tag: "SelectElement"; element: Integer } | { tag: "PostGroup"; before: Bytes; before_path: Array<Bytes>; after: Bytes; operands: Array<Integer> } | { tag: "SelectOperand"; operand: Integer } | { tag: "OpenOperand"; chunk: Bytes; chunk_path: Array<Bytes>; tensor: Bytes; tensor_path: Array<Bytes> } | { tag: "OpenValue"; tensor: Bytes; tensor_path: Array<Bytes> } };
   /**
+   * Declare that the submitter has its own copy of a task's model, so that nobody has to keep it.
+   * - `task`: The task's id.
+   * - `root`: The root of the final state that it has. The model of a later proof is thus not released by mistake.
+   */
+  "disputes.release_model": { task: Bytes; root: Bytes };
+  /**
    * Commit to a challenge of a task's proof, or of a report on it.
    * - `task`: The task's id.
    * - `commitment`: `commitment_of` the segment, a salt and this account; for a report, `reports.challenge_of`.
@@ -772,7 +792,7 @@ export interface CallTypes {
    */
   "disputes.reveal": { number: Integer; segment: Integer; salt: Bytes };
   /**
-   * Dispute a segment that this account's own verdict failed.
+   * Dispute a segment that this account's own verdict failed or, before the challenge window, one of its own task.
    * - `task`: The task's id.
    * - `segment`: The segment to dispute.
    */
@@ -1189,7 +1209,7 @@ export interface DisputeSummary { dispute: number; task: string; attempt: number
  * The pool from which a proof's verifiers were drawn. If the proof had several draws, the fields describe the draw
  * whose pool had the lowest share of all verifiers' stake. `required` is the stake that the task asked the pool to
  * have. A draw waits a limited time for that much stake. If `waited_out` is true, a draw went ahead with less, because
- * that time ran out or verifiers' leases had lapsed. Once the task has settled, `replaced` is how many drawn verifiers
+ * that time ran out or verifiers were absent. Once the task has settled, `replaced` is how many drawn verifiers
  * declined, fell silent, missed a deadline or were refuted.
  */
 export interface DrawnPool { attempt: string; pool: VerifierPool; required: string; waited_out: boolean; replaced: string }
@@ -1212,8 +1232,8 @@ export interface DuePart { payment: number; height: string; to: string; amount: 
 
 /**
  * A payment to a worker, a slash, or a fee. See `Payment` for roles such as `audit_repaid`.
- * - `role`: solver, verifier, treasury, jackpot, listing, refund, challenger, whistleblower, audit_repaid, holder,
- *   defender, storage; later releases may add values
+ * - `role`: solver, verifier, treasury, jackpot, listing, refund, challenger, whistleblower, audit_repaid, storage,
+ *   holder, defender, storage; later releases may add values
  */
 export interface Earning { block: string; time: number | null; task: string; role: string; feeFor: string | null; amount: string; kind: "paid" | "slashed" }
 
@@ -1249,14 +1269,15 @@ export interface ErrorDocs { name: string; docs: string }
  * - `treasury_fee`: The treasury's share, on top of all workers' fees.
  * - `jackpot_fee`: The most that the escrow pays into the jackpot pool, which rewards whistleblowers.
  * - `listing_fee`: What the treasury keeps if the task is cancelled, expires, or fails by a solver's missed deadline.
- * - `escrow`: The amount that is held from the submitter's balance. It covers all fees and, if the task asks for a
- *   longer challenge window, the workers' pay for that time.
+ * - `escrow`: The amount that is held from the submitter's balance. It covers all fees, the storage of the model and,
+ *   if the task asks for a longer challenge window, the workers' pay for that time.
  * - `solver_lock`: The solver's stake.
  * - `verifier_lock`: The stake that a verifier normally locks. If the search for verifiers takes long, the chain also
  *   draws verifiers that can lock only a part of it.
  * - `training_blocks`: The least time that a solver gets to train and to upload its checkpoints, whatever the spec
  *   says.
- * - `verdict_blocks`: A verifier's time to fetch its states, replay its segments and give its verdict.
+ * - `verdict_blocks`: A verifier's time to fetch its states, replay its segments and give its verdict. In a full
+ *   audit, that is at least its share of the solver's time.
  * - `challenge_blocks`: The length of the challenge window. The chain adds time to this if the task is exact and no
  *   verifier has passed its proof.
  * - `profile_blocks`: How long the profile can be disputed; 0 in exact mode.
@@ -1393,8 +1414,8 @@ export interface Leaving { role: string; amount: string; free: number | null }
  * - `private`: it takes no private tasks. - `bond`, `stake_limit`: the job would lock more than its bond, or more than
  * its limit for one job. - `changed`: it changed its offer too late for this draw. - `busy`: it has too many jobs, or
  * too little of its bond is free.
- * - `reason`: submitter, role, replaced, allowlist, price, paused, version, footprint, window, speed, private, bond,
- *   stake_limit, changed, busy; later releases may add values
+ * - `reason`: submitter, role, replaced, allowlist, price, paused, version, footprint, window, speed, private,
+ *   tolerant, bond, stake_limit, changed, busy; later releases may add values
  */
 export interface LeftOut { reason: string; verifiers: string; stake: string }
 
@@ -1426,6 +1447,14 @@ export interface Method { name: string; params: Array<{ [name: string]: unknown 
 
 /** The names of all methods, and each with its parameters. */
 export interface Methods { methods: Array<string>; described: Array<Method> }
+
+/**
+ * What the network keeps of a task's final state: at most `size` bytes, for at most `fee` from the escrow. `status` is
+ * `awaited` from the proof until others have signed for the model, and then `kept`. It is `none` before the proof, and
+ * once the model is released. `until` is the clock height by which an awaited model is due, or until which a kept one
+ * is kept. Settlement sets it to a week later.
+ */
+export interface Model { size: string; fee: string; status: "none" | "awaited" | "kept"; placement: string | null; until: string | null }
 
 /** A block's number and time. */
 export interface Moment { block: string; time: number | null }
@@ -1618,19 +1647,20 @@ export interface Place { number: string; hash: string }
 
 /**
  * Blobs that a committee stores. They are the checkpoint that `segment` starts from or, if `segment` is null, the
- * task's data. `status` is one of: - `drawing`: the committee is being drawn. - `placing`: its holders must sign by
- * clock height `deadline`. - `placed`: at least `needed` holders have signed. - `failed`: too few signed. - `lost`:
- * too few remain. - `released`: the task has ended. Each holder that signed then receives `pay`. If `indexedFrom` is
- * above 0x0, events before that block are unknown, and the placement may be older than `opened`.
+ * task's data. A receipt for those also reserves `room` bytes for the model, until they are released. `status` is one
+ * of: - `drawing`: the committee is being drawn. - `placing`: its holders must sign by clock height `deadline`. For a
+ * task's data, validators are then asked. - `placed`: at least `needed` holders have signed. - `failed`: too few
+ * signed. - `lost`: too few remain. - `released`: the task has ended. Each holder that signed then receives `pay`. If
+ * `indexedFrom` is above 0x0, events before that block are unknown, and the placement may be older than `opened`.
  * - `status`: drawing, placing, placed, failed, lost, released; later releases may add values
  */
-export interface Placement { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; indexedFrom: string }
+export interface Placement { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; room: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; indexedFrom: string }
 
 /**
  * A placement with its blobs and open chunk challenges (both empty after release), and its events, oldest first.
  * - `status`: drawing, placing, placed, failed, lost, released; later releases may add values
  */
-export interface PlacementDetail { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; indexedFrom: string; contents: Array<Blob>; challenges: Array<ChunkChallenge>; events: Array<Event> }
+export interface PlacementDetail { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; room: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; indexedFrom: string; contents: Array<Blob>; challenges: Array<ChunkChallenge>; events: Array<Event> }
 
 /** A point of the loss curve. */
 export interface Point { attempt: number; step: number; loss: number | string; block: string; time: number | null }
@@ -1729,8 +1759,8 @@ export interface Report { verifier: string; segment: number; passed: boolean; te
  * estimates how well the task will be checked.
  * - `pool_stake`: The least stake that the task's pool, the verifiers that could be drawn for it, must have. The chain
  *   draws no solver while the pool has less. Once the solver has posted its proof, the chain checks again, and a
- *   shortage then delays the draw of verifiers for a limited time (`proofs.pools`). Both checks can require less if
- *   verifiers have lapsed since the submission (`pool.compute_required_stake`).
+ *   shortage then delays the draw of verifiers for a limited time (`proofs.pools`). Both checks require less while
+ *   verifiers are absent (`pool.compute_required_stake`).
  * - `slashable`: Whether the submitter requires a solver that has declared runtime version 4 or later. Older solvers
  *   are not slashed for every checkpoint that they withhold.
  */
@@ -1827,7 +1857,7 @@ export interface Stake { lastSeen: Moment | null; absent: boolean; dueBlocks: Du
 /**
  * A worker's eligibility in one role. `obstacle` is null, or says why the worker cannot be drawn. If it can still be
  * drawn for some tasks, the text says which. Its ask is `paused` if it missed the deadline to accept a job, or if its
- * lease lapsed. `maxStake` is per job, and null if only the bond limits it.
+ * lease expired. `maxStake` is per job, and null if only the bond limits it.
  * - `role`: solver, verifier; later releases may add values
  */
 export interface Standing { role: string; obstacle: string | null; paused: boolean; maxStake: string | null; privateTasks: boolean; passedBy: Array<PassedBy> }
@@ -1869,8 +1899,8 @@ export interface StoredExtrinsic { hash: string; pallet: string; call: string; a
 
 /**
  * A payment or slash at the end of a dispute. See `Payment` for roles such as `audit_repaid`.
- * - `role`: solver, verifier, treasury, jackpot, listing, refund, challenger, whistleblower, audit_repaid, bond; later
- *   releases may add values
+ * - `role`: solver, verifier, treasury, jackpot, listing, refund, challenger, whistleblower, audit_repaid, storage,
+ *   bond; later releases may add values
  */
 export interface Sum { account: string; role: string; amount: string }
 
@@ -1899,18 +1929,18 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
  * began, such as a pretrained model's. It is null if there are none, or if the first task is too far back to be in
  * `lineage`. - `assurance` assumes honest verifiers, and a solver that can be slashed. - `pool` is who could have been
  * drawn to audit the latest proof. It is null before a draw, or if the runtime did not record it. - `shortage` is set
- * while the proof waits for a pool that meets the `requirements`. - `reviewers` are accounts that may not become the
- * task's solver, because they were drawn to check the task, or won a dispute about it. An example is the verifier of
- * an earlier solver's proof. - `rules` is the runtime version that the task's workers must support. - `readers` is set
- * if the task is private. Its workers are drawn from that allowlist. - `losses` is the blob with the loss of every
- * step, once the solver has attached it. Each loss is a little-endian f32, and an unknown one has all bits set. -
- * `silences` is the result of `tasks_silences`. Once the clock has advanced by 300,000 since settlement, the chain
- * prunes the `program`, `profile`, `requirements` and `proof`, which become null. A node with an index still returns
- * the `payments`.
+ * while the proof waits for a pool that meets the `requirements`. - `model` is null if the task was submitted before
+ * runtime version 8, or is pruned. - `reviewers` are accounts that may not become the task's solver, because they were
+ * drawn to check the task, or won a dispute about it. An example is the verifier of an earlier solver's proof. -
+ * `rules` is the runtime version that the task's workers must support. - `readers` is set if the task is private. Its
+ * workers are drawn from that allowlist. - `losses` is the blob with the loss of every step, once the solver has
+ * attached it. Each loss is a little-endian f32, and an unknown one has all bits set. - `silences` is the result of
+ * `tasks_silences`. Once the clock has advanced by 300,000 since settlement, the chain prunes the `program`,
+ * `profile`, `requirements` and `proof`, which become null. A node with an index still returns the `payments`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
-export interface TaskDetail { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; indexedFrom: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; evaluatedBy: Array<string>; disputes: Array<DisputeSummary>; silences: Array<Silence> }
+export interface TaskDetail { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; indexedFrom: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; model: Model | null; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; evaluatedBy: Array<string>; disputes: Array<DisputeSummary>; silences: Array<Silence> }
 
 /**
  * The description of one training task. The hash of its canonical bytes is the task's id.
@@ -2064,12 +2094,13 @@ export interface Voter { account: string; usable: string; held: string; locks: A
  * An account in one worker role. It is eligible for tasks that need at most runtime version `rules`. `earned` is the
  * account's total, and `earnedInRole` this role's part. Rewards of a challenger count for the verifier, and those of a
  * defender for the solver. Both need the index; the part is also null if the index has earnings without their role.
- * Its `presence` is `silent` once its lease renewal is overdue, and `lapsed` once the chain has paused its ask because
- * of that. `lastSeen` is its last renewal. It is null if no renewal is recorded, which is always so before runtime
- * version 7 and on a development chain. Earnings before block `indexedFrom` are unknown.
+ * Its `presence` is `absent` if its ask is paused, by itself or by the chain, or if the renewal of its lease is
+ * `overdue`, so that it is probably offline. `lastSeen` is its last renewal. It is null if no renewal is recorded,
+ * which is always so before runtime version 7 and on a development chain. Earnings before block `indexedFrom` are
+ * unknown.
  * - `role`: solver, verifier; later releases may add values
  */
-export interface Worker { account: string; role: string; price: string; capacity: number; bond: string; locked: string; since: string; jobs: Array<string>; completed: number; faults: number; slashed: string; rules: number; presence: "active" | "silent" | "lapsed" | "paused"; lastSeen: Moment | null; earned: string | null; earnedInRole: string | null; indexedFrom: string | null }
+export interface Worker { account: string; role: string; price: string; capacity: number; bond: string; locked: string; since: string; jobs: Array<string>; completed: number; faults: number; slashed: string; rules: number; presence: "active" | "absent"; overdue: boolean; lastSeen: Moment | null; earned: string | null; earnedInRole: string | null; indexedFrom: string | null }
 
 export interface WorkerRoles { account: string; roles: Array<Worker>; unbonding: Array<Unbonding> }
 
