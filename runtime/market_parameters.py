@@ -117,7 +117,7 @@ class MarketParameters(Record):
     """How long a proof waits for the pool of verifiers that it requires. A task waits for a draw at least as long
     (`tasks.lifecycle.pool_lifetime`)."""
     verifier_search_blocks: U63
-    """The base time after which a proof continues without the verifiers that could not be found."""
+    """After half of this time, a search also draws verifiers that cannot lock the full stake."""
     maximum_attempts: U32
     """A task fails once this many of its solvers were dropped (`tasks.drop_solver`)."""
     deadlines_per_block: U32

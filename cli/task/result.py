@@ -11,6 +11,7 @@ from typing import Any
 import click
 from click import option
 
+from solvent.certificates.objections import UNAUDITED
 from solvent.certificates.verifying import find_weights_file
 from solvent.cli.commands import Command
 from solvent.cli.output import explain, fail, print_json, say, warn
@@ -24,7 +25,8 @@ from solvent.client import Client
 from solvent.ml.submitter.engine.secure_model import secure_model
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch
-from solvent.ml.submitter.tasks.results import describe_loss_rows, fetch_result, is_audited
+from solvent.ml.submitter.tasks.results import describe_loss_rows, fetch_result
+from solvent.ml.submitter.tasks.settled_audits import accept_unaudited, list_unaudited
 from solvent.ml.submitter.tasks.snapshots import fetch_update_ends, follow, take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle, open_compiled
 from solvent.runtime.pallets.tasks import OVER
@@ -42,6 +44,11 @@ from solvent.runtime.pallets.tasks import OVER
 )
 @option("--state", type=OUTPUT_FILE, help="Also write the training state with the optimizer, for --continue.")
 @option("--bundle", type=UserPath(), help="Score on this compiled folder. Default: the submitted one.")
+@option(
+    "--accept",
+    type=click.Choice([UNAUDITED]),
+    help="Use a model that was paid without its whole audit. Runs and scripts on this machine then use it too.",
+)
 @shared.threads_option(help="Threads for scoring the model.")
 @signer_option("Act as the task's submitter, or a reader of a private task.", required=False)
 def result(
@@ -71,6 +78,8 @@ def result(
             _require_free(out, may_overwrite)  # that may have taken hours
         else:
             _require_over(client, name)
+        if options["accept"]:
+            accept_unaudited(client, name)
         fetched = fetch_result(
             client,
             name,
@@ -83,7 +92,7 @@ def result(
             warnings.append,
             options["include_data"],
         )
-        audited = is_audited(client, name)
+        audited = not list_unaudited(client, name, with_ancestors=True)
     if folder:
         out = find_weights_file(folder)
         explanation = explain_unfixed_files(folder)
@@ -111,7 +120,7 @@ def result(
 
         explain(explain_doubt(folder) or f"Anybody can check it: {suggest_verification(folder)}")
     if not audited:
-        say("No verifier audited the training, and nobody refuted it. Test the model before you use it.")
+        say("The training's audit is incomplete, so the model may be false. Test it before you use it.")
     if fetched.accuracy is not None:
         say(f"Test accuracy {fetched.accuracy:.1%}")
     elif fetched.loss is not None and compiled is not None:

@@ -74,7 +74,7 @@ class NewerFormat(JournalUnreadable):
 
 
 class NoResult(SubmitterError):
-    """The task has no model yet, or never will, or its weights are NaN or infinite."""
+    """The task has no model yet, or never will, or its audit is incomplete, or its weights are NaN or infinite."""
 
 
 class PartFailed(SubmitterError):

@@ -73,6 +73,7 @@ from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
 from solvent.ml.submitter.tasks.keepers import advise_on_absence
 from solvent.ml.submitter.tasks.results import PROVEN, Trained, describe_divergence
+from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import is_url, keep_bundle, kept_bundle, open_compiled
 from solvent.ml.training import compiler_version
@@ -360,7 +361,8 @@ class Run:
     def follow(self, timeout: float | None = None) -> Generator[Event, None, None]:
         """Advance the run and yield its events, until it ends or ``timeout`` seconds pass.
 
-        Raises `PartFailed`, `RunBusy`, `BudgetExceeded`, or the other errors of `submit`.
+        Raises `PartFailed`, `RunBusy`, `BudgetExceeded`, or the other errors of `submit`. Raises `NoResult` if a task
+        has settled without its whole audit.
         """
         return self._repeat(self._advance, timeout)
 
@@ -511,6 +513,7 @@ class Run:
         finished_tasks = (finished for done in self.journal.rounds for finished in done.tasks.values())
         chosen = (finished for finished in finished_tasks if finished.task == self.journal.result)
         trained = self.trained(next(chosen, self.journal.rounds[-1].ranking[0]))
+        patiently(self.client, partial(require_audited, self.client, trained.name, with_ancestors=True))
         if divergence := describe_divergence(trained):
             raise PartFailed(divergence, take_snapshot(self.client, trained.name).task.spec)
         return trained

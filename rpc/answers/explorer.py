@@ -205,7 +205,7 @@ class EarningJson(TypedDict):
     block: HeightJson
     time: TimeJson
     task: HashJson
-    role: Annotated[str, Word(PaymentRole, ("holder", "defender", "storage"))]
+    role: Annotated[str, Word(PaymentRole, ("holder", "defender"))]
     feeFor: str | None
     amount: AmountJson
     kind: Literal["paid", "slashed"]

@@ -329,14 +329,14 @@ class ReadersJson(TypedDict):
 class ModelJson(TypedDict):
     """What the network keeps of a task's final state: at most ``size`` bytes, for at most ``fee`` from the escrow.
 
-    ``status`` is ``awaited`` from the proof until others have signed for the model, and then ``kept``. It is ``none``
-    before the proof, and once the model is released. ``until`` is the clock height by which an awaited model is due, or
-    until which a kept one is kept. Settlement sets it to a week later.
+    ``status`` is ``awaited`` from the proof until others have signed for the model, and then ``kept``. It is
+    ``released`` or ``withheld`` only while the proof is at stake, and otherwise ``none``. ``until`` is the clock height
+    by which an awaited model is due, or until which a kept one is kept. Settlement sets it to a week later.
     """
 
     size: AmountJson
     fee: AmountJson
-    status: Literal["none", "awaited", "kept"]
+    status: Annotated[str, Word(tasks.ModelStatus, ("none",))]
     placement: HashJson | None
     until: AmountJson | None
 

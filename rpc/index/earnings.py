@@ -69,6 +69,8 @@ def find_earnings(record: Record, earlier: Sequence[Record] = ()) -> Iterator[Ea
     match record:
         case Paid() if record.role in WORKER_ROLES:
             yield Earning(record.account, record.role, record.task, record.amount)
+        case Paid(role=PaymentRole.STORAGE):
+            yield Earning(record.account, "holder", record.task, record.amount)
         case workers.Slashed():
             yield Earning(record.account, record.role, record.job, record.amount, is_slash=True)
         case balances.HeldMoved() if record.reason.startswith(POT):

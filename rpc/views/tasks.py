@@ -93,12 +93,11 @@ def _render_model(state: State, task_id: bytes) -> ModelJson | None:
     shown: ModelJson = {
         "size": str(model.size),
         "fee": str(model.fee),
-        "status": "none",
+        "status": "none" if kept is None else kept.status,
         "placement": None,
         "until": None,
     }
     if kept is not None and kept.status in (tasks.ModelStatus.AWAITED, tasks.ModelStatus.KEPT):
-        shown["status"] = "kept" if kept.status == tasks.ModelStatus.KEPT else "awaited"
         shown["placement"], shown["until"] = hex_of(kept.placement), str(kept.until)
     return shown
 

@@ -452,6 +452,9 @@ def object_to_training(certified: Certified) -> Iterator[Objection]:
         example = ", such as one where" if len(unvouched) > 1 else ":"
         reason = f"No independent verifier audited {_name_tasks(unvouched, certified)}{example} {cause}."
         yield Objection(UNAUDITED, COMPUTATION, "no independent verifier audited it", reason)
+    elif partial := [task for task in lineage if task.lacks_verifiers]:
+        reason = f"Fewer verifiers than were asked for audited {_name_tasks(partial, certified)}."
+        yield Objection(UNAUDITED, COMPUTATION, "its audit is incomplete", reason)
     yield from object_to_pools(lineage, COMPUTATION)
 
 

@@ -140,6 +140,13 @@ class SettledTask:
         """The segments that a verifier is known to have replayed."""
         return {segment for replay in self.replays or () for segment in replay.segments}
 
+    @property
+    def lacks_verifiers(self) -> bool:
+        """Whether it is known to have settled with only a part of its audit, as it could before runtime version 8."""
+        if self.replays is None or len(self.replays) >= self.spec.verifiers:
+            return False
+        return not self.replayed.issuperset(range(1, segment_count(self.spec)))
+
 
 @dataclass(frozen=True)
 class Certified:

@@ -165,6 +165,10 @@ def enum_uses(
         pool = tasks.Pool(1, 1, 2, 2, (tasks.Exclusion(word, 1, 1),))
         proofs.POOLS.put(state, name, proofs.DrawnPool(1, pool, 0, False))
 
+    def in_model(state: State, word: str) -> None:
+        tasks.MODELS.put(state, name, tasks.Model(1, 1, ()))
+        tasks.KEPT_MODELS.put(state, name, tasks.KeptModel(bytes(32), word, 0, ()))
+
     def in_referendum(state: State, word: str) -> None:
         vote = democracy.Referendum(
             decision=democracy.CancelReferendum(7),
@@ -195,6 +199,7 @@ def enum_uses(
             [task],
         ),
         tasks.PaymentRole: (disputed_chain.view, in_task(in_payment), [task]),
+        tasks.ModelStatus: (disputed_chain.view, in_model, [task]),
         tasks.Reason: (disputed_chain.view, in_pool, [task]),
         profiles.ProfileStatus: (disputed_chain.view, in_profile, [task]),
         proofs.AuditStatus: (
@@ -261,7 +266,7 @@ def test_the_index_counts_tasks_and_disputes_in_every_status_and_knows_who_is_pa
     reached = {*STATUS_AFTER.values(), *proofs.LIVE_STATUSES}
     assert reached == set(TaskStatus), "an event leads to each status: its own, or StatusChanged"
     unearned = {PaymentRole.TREASURY, PaymentRole.JACKPOT, PaymentRole.LISTING, PaymentRole.REFUND}
-    assert {*WORKER_ROLES, *unearned} == set(PaymentRole)
+    assert {*WORKER_ROLES, PaymentRole.STORAGE, *unearned} == set(PaymentRole)
 
 
 # --- the explorer

@@ -186,7 +186,7 @@ ROWS = (
     Row("market.minimum_training_blocks", "shortest training deadline"),
     Row("market.maximum_training_blocks", "longest training deadline, or challenge window"),
     Row("market.pool_blocks", "a proof's longest wait for the verifier stake that its task requires"),
-    Row("market.verifier_search_blocks", "longest search for a verifier, before a proof goes unaudited"),
+    Row("market.verifier_search_blocks", "twice the wait for a verifier with the full stake"),
     Row("market.acceptance_blocks", "a solver's time to accept a task"),
     Row("market.audit_acceptance_blocks", "a verifier's time to accept an audit"),
     Row("market.verdict_blocks", "a verifier's time to give its verdict"),

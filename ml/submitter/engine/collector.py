@@ -20,6 +20,7 @@ from solvent.ml.submitter.plan import Finished, Job, Round
 from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.ml.submitter.retry import Waiting, is_transient
 from solvent.ml.submitter.tasks.results import PROVEN, End, find_end, forget_end
+from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.snapshots import Snapshot
 from solvent.ml.training.updates import ENDS
 from solvent.runtime.errors import SolventError
@@ -155,6 +156,8 @@ class Collector:
 
             is_downloaded = yield from self._download(context, entry, end)
             if is_downloaded:
+                if end.is_settled:
+                    require_audited(context.client, entry.task)
                 last_step = snapshot.task.spec.first_step + snapshot.task.spec.steps
                 tally.arrived[job.key] = Finished(job, entry.task, last_step, end.root, snapshot.loss)
             elif snapshot.over and self._missed_polls[entry.task, end.root] >= DOWNLOAD_POLLS:

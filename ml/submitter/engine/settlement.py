@@ -19,6 +19,7 @@ from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.ml.submitter.retry import log
 from solvent.ml.submitter.tasks.results import find_end, read_end
+from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.snapshots import poll_task, take_snapshot
 from solvent.proven import read_confirmed
 from solvent.runtime.pallets import tasks
@@ -81,7 +82,10 @@ def _archive(context: RunContext, entry: Entry, spec: tasks.TaskSpec) -> None:
 
 
 def check_interim_proofs(context: RunContext) -> InterimProofs:
-    """Compare the final state roots that the journal has for interim tasks with the proofs that the chain has now."""
+    """Compare the final state roots that the journal has for interim tasks with the proofs that the chain has now.
+
+    :raises NoResult: if one has settled without its whole audit.
+    """
     journal = context.journal
     entries = {entry.task: entry for entry in journal.entries}
     unsettled: list[Entry] = []
@@ -101,6 +105,7 @@ def check_interim_proofs(context: RunContext) -> InterimProofs:
             if entry.paid is None:
                 unsettled.append(entry)
             else:  # it has ended in a finalized block, with this proof
+                require_audited(context.client, finished.task)
                 entry.is_settled = True
     return InterimProofs(unsettled, refuted=None)
 

@@ -16,6 +16,7 @@ from solvent.formats.model_format import read_format, with_format
 from solvent.ml import training
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest, StartMissing
 from solvent.ml.submitter.tasks.results import MODEL, fetch_final_state
+from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import UPLOADED, Hosting, kept_bundle
 from solvent.runtime import codec
@@ -202,6 +203,7 @@ def _read_final_layout(client: Client, base_id: bytes, bundle: Bundle) -> Layout
 
 def fetch_base_state(client: Client, base_id: bytes, advice: str) -> Tensors:
     """Download a settled task's final state. Raises `StartMissing`, with the ``advice`` for a user who has a copy."""
+    require_audited(client, base_id)
     try:
         return fetch_final_state(client, base_id)
     except BlobFailed as error:

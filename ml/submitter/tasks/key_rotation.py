@@ -120,7 +120,7 @@ def _advise_on_declined(client: Client, task_id: bytes) -> str:
     if not task.solver and (task.excluded or task.reviewers):
         advice = f"run `solvent task cancel 0x{task_id.hex()}`, and submit it again"
     elif board is not None and any(audit.status == REPLACED for audit in board.audits):
-        advice = f"the proof can be paid unaudited: check it with `solvent task verify 0x{task_id.hex()}`"
+        advice = f"the proof may lack a verifier: check it with `solvent task verify 0x{task_id.hex()}`"
     else:
         return ""
     return f" Workers that have declined it are not drawn again. If its allowlist has no others, {advice}."

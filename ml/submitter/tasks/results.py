@@ -22,6 +22,7 @@ from solvent.ml.progress import transferring
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest, NoResult
 from solvent.ml.submitter.tasks.placed_models import fetch_placed_model, read_kept
 from solvent.ml.submitter.tasks.private_tasks import readable_blobs
+from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle, remember_delivered
 from solvent.proven import read_confirmed, read_finalized
@@ -245,8 +246,9 @@ def _describe_shape(shape: tuple[int, ...] | None) -> str:
 
 
 def fetch_trained(client: Client, task_id: bytes, bundle: Bundle | None) -> Trained:
-    """Download a settled task's result. Raises `SolventError`."""
+    """Download the result of a task that has settled with its whole audit. Raises `SolventError`."""
     state = fetch_final_state(client, task_id)
+    require_audited(client, task_id, with_ancestors=True)
     if bundle is not None:
         return Trained(task_id, state, bundle)
     spec = take_snapshot(client, task_id).task.spec
@@ -604,12 +606,3 @@ def _read_uploaded(task_id: bytes) -> Tensors:
         return bundle.start if bundle else {}
     except (OSError, training.tensors.ArtifactError):
         return {}
-
-
-def is_audited(client: Client, task_id: bytes) -> bool:
-    """Return whether verifiers audited the training of a settled task."""
-    board = client.read(proofs.AUDITS, task_id)
-    result = client.read(proofs.RESULTS, task_id)
-    if board is not None:
-        return bool(proofs.list_passes(board))
-    return result is not None and result.audited  # the board is pruned

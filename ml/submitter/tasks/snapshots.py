@@ -196,6 +196,8 @@ def _describe_audits(board: Board) -> str:
         return f"challenge window of {board.window - board.begun} blocks ({verdicts})"
     if board.phase == HEARING:
         return f"challenge hearing ({verdicts})"
+    if board.phase == SEARCHING and board.audits:
+        return f"waiting for another verifier ({verdicts})" if verdicts else "waiting for another verifier"
     return verdicts or "choosing who checks the work"
 
 
@@ -399,6 +401,8 @@ class Watcher:
         """The tasks whose declines were explained, and whether no solver was left then."""
         self._accused: set[tuple[bytes, int]] = set()
         """The tasks and attempts whose contested proofs have had their notices."""
+        self._unaudited: set[tuple[bytes, int]] = set()
+        """The tasks and attempts whose long searches for verifiers have had their notices."""
         self._silence_reports: dict[bytes, _SilenceReport] = {}
         self._announced: dict[bytes, tuple[Silence, ...]] = {}
         """By task: the current silences, which have had their notices."""
@@ -462,10 +466,23 @@ class Watcher:
         return replace(snapshot, shortage=diagnosis.shortage, declines=diagnosis.declines)
 
     def advise(self, task_id: bytes, snapshot: Snapshot) -> Iterator[Waiting]:
-        """Yield the new notices on a task's silent workers, declines and contested proof."""
+        """Yield the new notices on a task's silent workers, declines, contested proof and missing verifiers."""
         yield from self._announce_silences(task_id, snapshot)
         yield from self._advise_on_declines(task_id, snapshot)
         yield from self._announce_accusation(task_id, snapshot)
+        yield from self._announce_search(task_id, snapshot)
+
+    def _announce_search(self, task_id: bytes, snapshot: Snapshot) -> Iterator[Waiting]:
+        """Yield one notice for a proof that has lacked a verifier for `FIRST_DIAGNOSIS` blocks."""
+        board, attempt = snapshot.board, (task_id, snapshot.task.attempt)
+        if board is None or board.phase != SEARCHING or snapshot.is_demanded or attempt in self._unaudited:
+            return
+        if self._reader.read(system.NUMBER) >= board.begun + FIRST_DIAGNOSIS:
+            self._unaudited.add(attempt)
+            yield Waiting(
+                f"Task 0x{task_id.hex()[:8]} is trained, and waits for a verifier. Its model is not final until its "
+                "audit is complete."
+            )
 
     def _announce_accusation(self, task_id: bytes, snapshot: Snapshot) -> Iterator[Waiting]:
         """Yield one notice for a contested proof, except on a development chain, where the wait is short."""

@@ -35,6 +35,7 @@ from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import Waiting, patiently
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import Trained, load_weights
+from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.task_files import remember_delivered
 from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
 from solvent.ml.submitter.train_call.model_origin import (
@@ -366,6 +367,8 @@ def follow_round(run: Run, number: int, display: TrainingBar) -> Trained:
     await_round(run, number, display)
     with explaining_interruption(run):
         best = run.journal.rounds[number].ranking[0]
+        if not best.job.is_interim:  # an earlier release may have journaled the round
+            patiently(run.client, partial(require_audited, run.client, best.task))
         final = patiently(run.client, partial(run.builder.read_end, best))
         return replace(run.trained(best), state=final.view_end())  # with the roots from its download
 

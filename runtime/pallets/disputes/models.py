@@ -9,8 +9,8 @@ that the proof is voided, and the solver pays the fine of a missed training. It 
 validators decide nothing for another week, the proof is voided without a fine.
 
 **The model is kept** until its submitter releases it, or for a week after the settlement, or for `UNAUDITED_DAYS` if
-nobody audits. A submitter that has its copy before the committee has signed waives the placement. If holders sign and
-serve nobody, an ordinary demand appeals to the validators, who then keep the model (`adopt_placement`).
+it lacks a verifier. A submitter that has its copy before the committee has signed waives the placement. If holders sign
+and serve nobody, an ordinary demand appeals to the validators, who then keep the model (`adopt_placement`).
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from solvent.runtime.pallets.proofs.board import (
     start_search,
 )
 from solvent.runtime.pallets.proofs.challenges import doom
-from solvent.runtime.pallets.proofs.storage import PLACED_STATES, REPLACED
+from solvent.runtime.pallets.proofs.storage import PLACED_STATES, SEARCHING
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.models import (
     AWAITED,
@@ -61,7 +61,7 @@ from solvent.runtime.state import Map, State
 from solvent.runtime.weights import CALLS
 
 UNAUDITED_DAYS = 30
-"""For how long the model of a proof is kept that nobody audits."""
+"""For how long the model of a proof is kept that lacks a verifier."""
 
 
 class ReleaseModel(Record):
@@ -332,9 +332,9 @@ def _committee_blocks(state: State, kept: KeptModel) -> int:
 
 
 def _is_audited(state: State, task_id: bytes) -> bool:
-    """Return whether a proof is still at stake, and a verifier works on it or has passed it."""
+    """Return whether a proof is still at stake, and has all its verifiers."""
     board = proofs.AUDITS.get(state, task_id)
-    return board is not None and proofs.is_live(board) and any(audit.status != REPLACED for audit in board.audits)
+    return board is not None and proofs.is_live(board) and board.phase != SEARCHING
 
 
 @PALLET.check

@@ -21,7 +21,7 @@ from solvent.runtime.weights import CALLS
 OLD_BOARDS: Sweep[bytes, Board] = Sweep(PALLET, AUDITS)
 """The sweep over the boards of runtime version 7."""
 AUDITED_SINCE = PALLET.value("audited_since", U63, 0)
-"""The first block of runtime version 8. Clients know by it that a pruned task had its whole audit."""
+"""The first block of runtime version 8. Clients know by it that a task which settled later had its whole audit."""
 
 
 @PALLET.on_upgrade(8)

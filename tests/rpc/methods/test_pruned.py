@@ -15,7 +15,7 @@ from solvent.cli.task.disputes import disputes as disputes_command
 from solvent.cli.task.list import _print_tasks, _run_document
 from solvent.cli.task.report import show_payments, task_document
 from solvent.errors import RpcFailed
-from solvent.ml.submitter.tasks.results import is_audited
+from solvent.ml.submitter.tasks.settled_audits import list_unaudited
 from solvent.ml.training.hashing import compute_state_root
 from solvent.runtime.pallets import disputes, proofs, tasks
 from solvent.runtime.pallets.tasks import storage
@@ -71,7 +71,7 @@ def test_a_settled_task_is_shown_fetched_and_continued_when_most_of_it_is_pruned
     refused = ask(view, "proofs_get", "0x" + base.hex())["error"]
     assert (refused["code"], "pruned" in refused["message"]) == (-32001, True)
     assert compute_state_root(market.final_state(base)) == final
-    assert is_audited(market.chain, base)  # type: ignore[arg-type]
+    assert not list_unaudited(market.chain, base)  # type: ignore[arg-type]
     after = market.submit(last_part(market, base))
     market.run_until(after, "settled")
     assert [one["task"] for one in shown(after)["lineage"]] == ["0x" + base.hex()]

@@ -25,6 +25,7 @@ from solvent.ml.submitter.plan import ONLY_JOB, Finished
 from solvent.ml.submitter.retry import Waiting, log, wait_until
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import find_end
+from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.train_call.call import explaining_interruption
 from solvent.ml.submitter.train_call.model_origin import remember_interim_root
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
@@ -128,7 +129,7 @@ class UnsettledParts:
 
     def close(self) -> None:
         """Resolve the markers of the trainer's checkpoints. If the node is down, a later call does."""
-        with suppress(ClientError):
+        with suppress(ClientError, NoResult):
             for folder in self._folders:
                 resolve_markers(self._run.client, folder)
 
@@ -141,7 +142,10 @@ def settle_checkpoints(client: Client, folder: Path) -> None:
 
 
 def resolve_markers(client: Client, folder: Path) -> bool:
-    """Unmark the settled checkpoints in a folder, and rename the refuted ones. Return whether none is left open."""
+    """Unmark the settled checkpoints in a folder, and rename the refuted ones. Return whether none is left open.
+
+    :raises NoResult: if a proof has settled without its whole audit.
+    """
     is_resolved = True
     for path in _list_markers(folder):
         marker = read_record(path, Marker)
@@ -156,6 +160,8 @@ def resolve_markers(client: Client, folder: Path) -> bool:
                 is_refuted = True
             elif not end.is_settled:
                 is_open = True
+            else:
+                require_audited(client, task_id)
 
         if is_refuted:
             _rename_refuted(folder / path.name.removeprefix(MARKER_PREFIX).removesuffix(MARKER_SUFFIX))

@@ -31,7 +31,7 @@ from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.solving.training import initial_state
 from solvent.runtime.pallets import disputes, proofs, system, tasks
-from solvent.runtime.parameters import TOKEN
+from solvent.runtime.parameters import TOKEN, week_blocks
 from tests.ml.submitter.outputs.players import ACQUITS, Check, watch
 from tests.runtime.pallets.blobs.preset_markets import (
     FEES,
@@ -58,6 +58,10 @@ def _own_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     )  # seconds of the wall clock, and blobs take none here
 
 
+LAST_DEMANDING = tasks.MODELS_SINCE - 1
+"""The last runtime version on which the submitter demands its model."""
+
+
 @contextmanager
 def withholding(
     preset: str, readers: str = "public", version: int = system.RULES_VERSION, **conduct: Any
@@ -70,9 +74,7 @@ def withholding(
 
 
 @pytest.mark.parametrize("readers", READERS)
-@pytest.mark.parametrize(
-    ("preset", "version"), [*((preset, system.RULES_VERSION) for preset in PRESETS), ("mainnet", 4)]
-)
+@pytest.mark.parametrize(("preset", "version"), [*((preset, LAST_DEMANDING) for preset in PRESETS), ("mainnet", 4)])
 def test_a_solver_that_withholds_the_model_is_not_paid(preset: str, version: int, readers: str) -> None:
     with withholding(preset, readers, version, delivers=False) as (market, task):
         messages = watch(market, task)
@@ -90,7 +92,7 @@ def test_a_solver_that_withholds_the_model_is_not_paid(preset: str, version: int
 @pytest.mark.parametrize("readers", READERS)
 @pytest.mark.parametrize("preset", PRESETS)
 def test_a_model_that_comes_only_on_demand_is_paid_for_and_outlasts_every_server(preset: str, readers: str) -> None:
-    with withholding(preset, readers) as (market, task):
+    with withholding(preset, readers, LAST_DEMANDING) as (market, task):
         messages = watch(market, task)
         require_paid(market, task)
         assert messages[-1].endswith("has arrived.")
@@ -104,12 +106,13 @@ def test_a_model_that_comes_only_on_demand_is_paid_for_and_outlasts_every_server
 
 
 @pytest.mark.parametrize("readers", READERS)
-def test_a_model_that_is_served_costs_nothing_and_is_kept(readers: str) -> None:
+def test_a_model_that_is_served_is_kept_here_and_released_for_free(readers: str) -> None:
     with playing("testnet") as market:
         task = market.submit(SUBMITTER, TaskTerms(readers=READERS[readers]))
         messages = watch(market, task)
         require_paid(market, task)
-        assert (messages, system.nonce(market.state, account(SUBMITTER))) == ([], 1)
+        assert (messages, system.nonce(market.state, account(SUBMITTER))) == ([], 2)
+        assert not tasks.KEPT_MODELS.contains(market.state, task)
         market.hosts.blobs.clear()
         assert fetch_final_state(cast(Client, market.connection(SUBMITTER)), task)
 
@@ -118,7 +121,7 @@ def test_a_model_that_is_served_costs_nothing_and_is_kept(readers: str) -> None:
 def test_a_solver_that_delivers_a_wrong_ciphertext_is_slashed(preset: str, monkeypatch: pytest.MonkeyPatch) -> None:
     seal = withheld_checkpoints.seal_tensor
     monkeypatch.setattr(withheld_checkpoints, "seal_tensor", lambda *given: seal(*given[:-1], bytes(len(given[-1]))))
-    with withholding(preset, "private") as (market, task):
+    with withholding(preset, "private", LAST_DEMANDING) as (market, task):
         messages = watch(market, task)
         market.run(lambda: phase(market, task) == "void")
         stake = market.task(task).estimate.solver_lock
@@ -128,7 +131,7 @@ def test_a_solver_that_delivers_a_wrong_ciphertext_is_slashed(preset: str, monke
 
 
 def test_holders_that_sign_for_a_withheld_model_do_not_get_its_solver_paid() -> None:
-    with withholding("mainnet") as (market, task):
+    with withholding("mainnet", version=LAST_DEMANDING) as (market, task):
         market.run(lambda: phase(market, task) == "window")
         for name in HOLDERS:
             market.set_conduct(name, signs_blindly=True)
@@ -148,9 +151,46 @@ def test_a_client_that_cannot_demand_says_why(version: int, secret: bytes | None
         assert (len(messages), messages[1].startswith("Cannot demand"), reason in messages[1]) == (2, True, True)
 
 
-def test_a_submitter_that_is_offline_throughout_pays() -> None:
-    with withholding("testnet", delivers=False) as (market, task):
+@pytest.mark.parametrize("readers", READERS)
+@pytest.mark.parametrize("preset", PRESETS)
+@pytest.mark.parametrize("is_back_in_time", [True, False])
+def test_a_submitter_gets_its_model_from_its_keepers_and_releases_them(
+    preset: str, readers: str, is_back_in_time: bool
+) -> None:
+    with withholding(preset, readers) as (market, task):
+        if not is_back_in_time:
+            require_paid(market, task)
+            market.set_offline(SOLVER)
+        messages = watch(market, task)
+        market.run(lambda: market.task(task).status == "settled" and not tasks.KEPT_MODELS.contains(market.state, task))
+        assert market.clock < week_blocks(system.parameters(market.state))
+        assert not any("Demanded" in text for text in messages)
+        market.hosts.blobs.clear()
+        state = fetch_final_state(cast(Client, market.connection(SUBMITTER)), task)
+        assert compute_state_root(state) == market.task(task).final_root
+
+
+def test_a_submitter_proves_a_wrong_ciphertext_that_its_verifier_missed(monkeypatch: pytest.MonkeyPatch) -> None:
+    seal = withheld_checkpoints.seal_tensor
+    monkeypatch.setattr(withheld_checkpoints, "seal_tensor", lambda *given: seal(*given[:-1], bytes(len(given[-1]))))
+    monkeypatch.setattr("solvent.ml.workers.verifier.check_ciphertext", lambda *_: None)
+    with withholding("testnet", "private") as (market, task):
+        market.run(lambda: phase(market, task) == "window")
+        messages = watch(market, task)
+        market.run(lambda: phase(market, task) == "void")
+        assert market.slashes(task) == {account(SOLVER): market.task(task).estimate.solver_lock}
+        assert any("wrong ciphertext" in text for text in messages)
+
+
+def test_a_submitter_appeals_if_holders_sign_for_its_model_and_do_not_serve_it() -> None:
+    with withholding("mainnet") as (market, task):
+        market.run(lambda: phase(market, task) == "window")
+        for name in HOLDERS:
+            market.set_offline(name)
+        messages = watch(market, task)
         require_paid(market, task)
+        assert sum(text.startswith("Demanded") for text in messages) == 1
+        assert messages[-1].endswith("has arrived.")
 
 
 # --- task verify

@@ -160,8 +160,14 @@ def test_keepers_are_paid_although_the_model_was_released_before_the_settlement(
         assert any(one.role == "storage" for one in market.task(task).payments)
 
 
-def test_a_model_that_nobody_audits_is_kept_for_30_days() -> None:
-    with proved() as (market, task):
+@pytest.mark.parametrize("verifiers", [1, 2])
+def test_a_model_that_lacks_a_verifier_is_kept_for_30_days(verifiers: int) -> None:
+    with playing("testnet", disputes={"clock_blocks": WEEK}, consensus={"epoch_slots": 100_000}) as market:
+        if verifiers == 2:
+            market.verifier(STRANGER)
+            market.play(lambda: False, 4)
+        task = market.submit(SUBMITTER, TaskTerms(verifiers=verifiers))
+        market.run(lambda: bool(phase(market, task)))
         market.leave(VERIFIER)
         market.run(lambda: kept(market, task).status == "kept")
         month = UNAUDITED_DAYS * day_blocks(system.parameters(market.state))
