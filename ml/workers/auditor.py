@@ -60,7 +60,7 @@ class Auditor(Replayer):
         return True
 
     def open_dispute(self, task_id: bytes, segment: int) -> None:
-        """Open the dispute that follows this verifier's failing verdict."""
+        """Open a dispute without a commitment: after one's own failing verdict, or as the submitter."""
         self.session.call("disputes", disputes.Open(task_id, segment))
         self.session.log.event("dispute_opened", task=task_id.hex(), segment=segment)
 

@@ -61,7 +61,7 @@ class _DisputeReporter(EventLog):
         "state_rejected": "Proved on chain that the state before segment {segment} is a wrong ciphertext.",
         "challenge_committed": "Committed to a challenge of segment {segment}. The dispute opens when the window "
         "ends. Keep this command running, or repeat it in time: a missed move costs the bond.",
-        "dispute_opened": "Opened the dispute about segment {segment}.",
+        "dispute_opened": "Opened the dispute about segment {segment}. Keep this command running until it ends.",
         "pass_contested": "Also disputing a verifier that passed segment {segment}.",
         "move": "Played move {number} of dispute {dispute}.",
     }

@@ -16,6 +16,7 @@ from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.outputs.segment_replays import SegmentReplays, choose_segments, count_segments
 from solvent.ml.submitter.retry import Waiting
+from solvent.ml.submitter.tasks.settled_audits import ALWAYS_AUDITED_SINCE
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.workers.audit.commit_reveal import commit_challenge, has_challenges, require_bond
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
@@ -25,7 +26,7 @@ from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.proven import read_task
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
-from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.pools import count_replaced
 from solvent.runtime.pallets.proofs.storage import AUDITS_RUN, SEARCHING, WINDOW
@@ -263,23 +264,32 @@ class Verification(Whistleblower):
         return snapshot.time_left.replace(", up to", "challenge window:")
 
     def _challenge(self, task: Task, board: Board, segment: int) -> Step:
-        """Commit to a challenge of a false segment, as soon as the window is open."""
+        """Challenge a false segment, as soon as the chain lets this account."""
         finding = f"Segment {segment} is false: its replay ends in another root than the solver registered."
         obstacle = self._find_obstacle(task, board)
         if obstacle:
             self._end(task, VerificationStatus.UNDISPUTED, f"{finding} Do not use the model. {obstacle}")
             return
         yield from self._notify_once(finding)
-        if board.phase != WINDOW:
+        opens_now = board.phase == SEARCHING and self._may_dispute_early(task)
+        if board.phase != WINDOW and not opens_now:
             yield from self._notify_once("Waiting for the audits to end; the challenge window follows.")
             return
         try:
-            commit_challenge(self.session, self.task_id, self._attempt, segment)
+            if opens_now:
+                self.auditor.open_dispute(self.task_id, segment)
+            else:
+                commit_challenge(self.session, self.task_id, self._attempt, segment)
         except CallFailed as error:
             if not self._has_solver_lost():
                 self._end(task, VerificationStatus.UNDISPUTED, f"{finding} The chain refused the challenge: {error}")
             return
         self._record_challenge()
+
+    def _may_dispute_early(self, task: Task) -> bool:
+        """Return whether this account need not wait for the window, which never opens while verifiers are missing."""
+        version: int = self._client.read(system.RUNTIME_VERSION)
+        return task.submitter == self.session.account and version >= ALWAYS_AUDITED_SINCE
 
     def _demand_states(self, task: Task, board: Board) -> Step:
         """Demand the start states that are missing, or give up on them."""

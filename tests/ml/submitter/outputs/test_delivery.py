@@ -196,7 +196,7 @@ def test_a_submitter_appeals_if_holders_sign_for_its_model_and_do_not_serve_it()
 # --- task verify
 
 
-def plant(market: PalletMarket, segment: int, **plan: Any) -> bytes:
+def plant(market: PalletMarket, segment: int, until: str = "window", **plan: Any) -> bytes:
     """Return a task whose solver has planted weights in one segment, once its audits have missed that."""
 
     def checkpoints(session: Session, materials: TaskInputs) -> Iterator[Tensors]:
@@ -209,7 +209,7 @@ def plant(market: PalletMarket, segment: int, **plan: Any) -> bytes:
     market.enrol(SOLVER, "solver", partial(Solver, offer=Offer(market.price, BOND), strategy=Forger(checkpoints)))
     market.set_conduct(VERIFIER, verifier=ACQUITS)
     task = market.submit(SUBMITTER, TaskTerms(**plan))
-    market.run(lambda: phase(market, task) == "window")
+    market.run(lambda: phase(market, task) == until)
     return task
 
 
@@ -244,6 +244,14 @@ def test_replaying_all_slashes_a_false_segment_without_any_state_of_the_solver(
         assert result.replayed == tuple(range(segment))
         assert gain(market, SUBMITTER) > result.reward - FEES
         assert not list(disputes.DEMANDS.items(market.state))
+
+
+def test_a_submitter_disputes_a_false_proof_that_finds_no_verifier() -> None:
+    with playing("testnet") as market:
+        task = plant(market, 4, until="searching")
+        market.leave(VERIFIER)
+        market.run(lambda: not tasks.awaits_model(market.state, task))
+        require_refuted(market, task, Check(market, task).finish(), 4)
 
 
 def test_a_check_that_is_killed_after_every_block_and_segment_repeats_nothing_and_wins(
