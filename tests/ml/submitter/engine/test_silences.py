@@ -56,7 +56,7 @@ def test_a_silence_is_announced_once_and_shown_until_the_worker_returns(role: st
 
 
 @pytest.mark.parametrize(
-    ("role", "stage"), [("solver", "waiting for another solver"), ("verifier", "choosing who checks the work")]
+    ("role", "stage"), [("solver", "waiting for another solver"), ("verifier", "waiting for another verifier")]
 )
 def test_a_log_says_once_that_a_silent_worker_lost_its_job(role: str, stage: str) -> None:
     market = PresenceMarket(solvers=2, verifiers=2)

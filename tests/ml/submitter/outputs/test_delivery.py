@@ -109,9 +109,11 @@ def test_a_model_that_comes_only_on_demand_is_paid_for_and_outlasts_every_server
 def test_a_model_that_is_served_is_kept_here_and_released_for_free(readers: str) -> None:
     with playing("testnet") as market:
         task = market.submit(SUBMITTER, TaskTerms(readers=READERS[readers]))
+        market.run_to_status(task, "training")
+        calls = system.nonce(market.state, account(SUBMITTER))
         messages = watch(market, task)
         require_paid(market, task)
-        assert (messages, system.nonce(market.state, account(SUBMITTER))) == ([], 2)
+        assert (messages, system.nonce(market.state, account(SUBMITTER))) == ([], calls + 1)
         assert not tasks.KEPT_MODELS.contains(market.state, task)
         market.hosts.blobs.clear()
         assert fetch_final_state(cast(Client, market.connection(SUBMITTER)), task)
@@ -158,6 +160,7 @@ def test_a_submitter_gets_its_model_from_its_keepers_and_releases_them(
     preset: str, readers: str, is_back_in_time: bool
 ) -> None:
     with withholding(preset, readers) as (market, task):
+        market.run_to_status(task, "training")
         if not is_back_in_time:
             require_paid(market, task)
             market.set_offline(SOLVER)
@@ -184,10 +187,14 @@ def test_a_submitter_proves_a_wrong_ciphertext_that_its_verifier_missed(monkeypa
 
 def test_a_submitter_appeals_if_holders_sign_for_its_model_and_do_not_serve_it() -> None:
     with withholding("mainnet") as (market, task):
-        market.run(lambda: phase(market, task) == "window")
         for name in HOLDERS:
+            market.set_conduct(name, signs_blindly=True)
+        market.run(lambda: phase(market, task) == "window")
+        for name in (*HOLDERS, SOLVER):
             market.set_offline(name)
         messages = watch(market, task)
+        market.run(lambda: any(text.startswith("Demanded") for text in messages))
+        market.set_offline(SOLVER, False)
         require_paid(market, task)
         assert sum(text.startswith("Demanded") for text in messages) == 1
         assert messages[-1].endswith("has arrived.")
@@ -236,7 +243,7 @@ def require_refuted(market: PalletMarket, task: bytes, result: Verified, segment
 def test_replaying_all_slashes_a_false_segment_without_any_state_of_the_solver(
     preset: str, segment: int, readers: str
 ) -> None:
-    with playing(preset) as market:
+    with playing(preset, disputes={"clock_blocks": 700}) as market:  # an acquitting verifier loses only by its clock
         task = plant(market, segment, readers=READERS[readers])
         withhold_checkpoints(market, task)
         result = Check(market, task).finish()
@@ -289,13 +296,14 @@ def test_a_sample_demands_its_states_and_finds_weights_in_the_last_segment() -> 
 def test_a_true_proof_is_confirmed_at_no_cost(segments: int | None, count: int) -> None:
     with playing("testnet") as market:
         task = market.submit(SUBMITTER, TaskTerms())
-        market.step()
+        market.run_to_status(task, "training")
+        calls = system.nonce(market.state, account(SUBMITTER))
         result = Check(market, task, segments).finish()
         assert (result.outcome, len(result.replayed), result.replayed[-1]) == (VerificationStatus.CONFIRMED, count, 10)
         assert result.segments == 11, "a certificate counts the initialization too"
         assert result.summary.startswith("5 of 11 segments" if segments else "All 11 segments")
         require_paid(market, task)
-        assert system.nonce(market.state, account(SUBMITTER)) == 1
+        assert system.nonce(market.state, account(SUBMITTER)) == calls + 1, "the release, which is free"
 
 
 def test_after_the_window_a_false_segment_is_still_found_and_the_user_is_told_what_that_means() -> None:

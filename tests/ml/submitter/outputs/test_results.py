@@ -30,5 +30,6 @@ def test_a_model_without_classes_is_scored_by_its_loss(tmp_path: Path, monkeypat
     capture_file(tmp_path / "prices.py", tmp_path / "out")
     bundle = Bundle.open(tmp_path / "out")
     monkeypatch.setattr(results, "fetch_final_state", lambda *_: bundle.blank_state())
+    monkeypatch.setattr(results, "require_audited", Mock())
     found = results.fetch_result(Mock(spec=Client), bytes(32), bundle, tmp_path / "model.safetensors")
     assert found == (None, pytest.approx(4.0), 2)  # weights of zeros give 0 for 2

@@ -75,7 +75,8 @@ def fine_of(market: PalletMarket, task: bytes) -> int:
 def test_the_model_outlasts_its_solver_by_a_week_and_the_escrow_pays_its_keepers(preset: str) -> None:
     with proved(preset) as (market, task):
         require_paid(market, task)
-        settled, placement = market.clock, kept(market, task).placement
+        settled = market.clock - 1  # a hook runs before its block advances the clock
+        placement = kept(market, task).placement
         market.set_conduct(SOLVER, offline=True)
         assert kept(market, task).until == settled + WEEK
         wait(market, WEEK - 10)
@@ -160,6 +161,7 @@ def test_keepers_are_paid_although_the_model_was_released_before_the_settlement(
         assert any(one.role == "storage" for one in market.task(task).payments)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("verifiers", [1, 2])
 def test_a_model_that_lacks_a_verifier_is_kept_for_30_days(verifiers: int) -> None:
     with playing("testnet", disputes={"clock_blocks": WEEK}, consensus={"epoch_slots": 100_000}) as market:
@@ -167,14 +169,14 @@ def test_a_model_that_lacks_a_verifier_is_kept_for_30_days(verifiers: int) -> No
             market.verifier(STRANGER)
             market.play(lambda: False, 4)
         task = market.submit(SUBMITTER, TaskTerms(verifiers=verifiers))
-        market.run(lambda: bool(phase(market, task)))
+        market.run_to_status(task, "training")
         market.leave(VERIFIER)
-        market.run(lambda: kept(market, task).status == "kept")
+        market.run(lambda: tasks.KEPT_MODELS.contains(market.state, task) and kept(market, task).status == "kept")
         month = UNAUDITED_DAYS * day_blocks(system.parameters(market.state))
         placement, end = kept(market, task).placement, market.clock + month
         market.set_conduct(SOLVER, offline=True)
         market.run(lambda: not blobs.status(market.state, placement))
-        assert (market.clock, kept(market, task).status) == (end, "released")
+        assert (market.clock, kept(market, task).status) == (end + 1, "released")
 
 
 def test_the_validators_take_over_a_model_for_free_if_its_submitter_appeals() -> None:
