@@ -10,10 +10,10 @@ A solver pays the holders once for each state that a verifier drew, and the tran
 gets the states of passed audits for the transaction fees alone: validators hold them unpaid. For any other state it
 also pays the holders, and a part of a dispute's bond (`DELIVERY_CHARGE`) on delivery.
 
-**No model, no pay.** The final state can be demanded too. Its submitter posts no dispute bond for that, so that a small
-task is protected as well. It pays the holders and `compute_delivery_price`, and earns nothing if the demand fails. Once
-the state is placed, the window stays open for as long as a committee had to fetch it: the submitter can still appeal,
-or reject a wrong ciphertext.
+**The final state** is demanded by the chain (`models`). If its placement is useless, the submitter demands it again for
+the transaction fees alone. The submitter of a task from before `tasks.MODELS_SINCE` demands it itself, and pays the
+holders and `compute_delivery_price`. Once the state is placed on such a demand, the window stays open for as long as a
+committee had to fetch it: the submitter can still appeal, or reject a wrong ciphertext.
 
 **A task can leave its frozen tensors out** (`solvent.runtime.pallets.tasks.frozen`). The answer still has all roots,
 and those of the frozen tensors must be the start's. The committee gets only the others.
@@ -188,9 +188,8 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     """Demand a state of its solver or, in a full audit, of the verifier that passed its segment.
 
     A verifier whose audit needs the state pays nothing. Anybody else pays the answer's fee. Its bond and the holders'
-    pay are held too, unless the state is free in the challenge window (`list_audited_states`). For the final state, the
-    submitter pays a price instead of that bond. If somebody else's demand is open, a verifier only gets the time to
-    wait for it.
+    pay are held too, unless the state is free in the challenge window (`list_audited_states`). The submitter posts no
+    bond for the final state. If somebody else's demand is open, a verifier only gets the time to wait for it.
     """
     groups.require_reader(ctx, args.task, origin)
     key = DemandKey(task=args.task, segment=args.segment)
@@ -241,6 +240,10 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     # Charge for it.
     _, _, board = proofs.require_board(ctx.state, args.task)
     is_free = not by_verifier and args.segment in proofs.list_audited_states(task.spec, board, debtor != task.solver)
+    if not by_verifier and not is_free and _is_for_placed_model(ctx.state, args, task, origin):
+        if earlier is None:
+            raise NotOwed("the task's model was released, so nobody owes it to its submitter")
+        is_free = True  # the escrow has paid for a placement
     fee = _compute_answer_fee(ctx.state, args, tensors, is_free or is_appeal or not blobs.is_on(ctx.state))
     if by_verifier:
         bill_solver(ctx, args.task, origin, ctx.waived + fee)
@@ -266,6 +269,11 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     ctx.deposit(
         StateDemanded(task=args.task, segment=args.segment, demander=origin, by_verifier=by_verifier, deadline=deadline)
     )
+
+
+def _is_for_placed_model(state: State, args: DemandState, task: Task, demander: bytes) -> bool:
+    """Return whether a demand is the submitter's, for a model that the chain has placed by itself."""
+    return is_for_model(task, args.segment, demander) and tasks.MODELS.contains(state, args.task)
 
 
 def debtor_of(state: State, task: Task, demand: Demand) -> bytes:

@@ -192,6 +192,18 @@ def test_the_validators_take_over_a_model_for_free_if_its_submitter_appeals() ->
         assert blobs.asked_validators(market.state, placement)
 
 
+@pytest.mark.parametrize("preset", PRESETS)
+def test_a_submitter_cannot_demand_a_model_that_validators_keep_or_that_it_has_released(preset: str) -> None:
+    with proved(preset) as (market, task):
+        market.run(lambda: phase(market, task) == "window")
+        demand = disputes.DemandState(task, 11, b"")
+        if preset != "mainnet":
+            assert send(market, SUBMITTER, demand) == "AlreadyDemanded"
+        root = proofs.PROOFS.get(market.state, task).checkpoints[-1]
+        assert not send(market, SUBMITTER, disputes.ReleaseModel(task, root))
+        assert send(market, SUBMITTER, demand) == "NotOwed"
+
+
 def test_the_verifier_proves_a_wrong_ciphertext_while_the_submitter_is_away(monkeypatch: pytest.MonkeyPatch) -> None:
     seal = withheld_checkpoints.seal_tensor
     monkeypatch.setattr(withheld_checkpoints, "seal_tensor", lambda *given: seal(*given[:-1], bytes(len(given[-1]))))
