@@ -185,8 +185,12 @@ def test_a_submitter_proves_a_wrong_ciphertext_that_its_verifier_missed(monkeypa
         assert any("wrong ciphertext" in text for text in messages)
 
 
-def test_a_submitter_appeals_if_holders_sign_for_its_model_and_do_not_serve_it() -> None:
-    with withholding("mainnet") as (market, task):
+@pytest.mark.parametrize("terms", [TaskTerms(), TaskTerms(audits=10, full_audit=True)], ids=["sampled", "full"])
+def test_a_submitter_appeals_if_holders_sign_for_its_model_and_do_not_serve_it(terms: TaskTerms) -> None:
+    with playing("mainnet") as market:
+        market.set_conduct(SOLVER, shares_model=False)
+        task = market.submit(SUBMITTER, terms)
+        market.run_to_status(task, "training")
         for name in HOLDERS:
             market.set_conduct(name, signs_blindly=True)
         market.run(lambda: phase(market, task) == "window")
