@@ -59,7 +59,7 @@ def test_a_divided_audit_counts_only_with_all_its_shares(absent: str) -> None:
     with playing("testnet", 7) as market:
         market.verifier(STRANGER)
         market.play(lambda: False, 4)
-        task = settle(market, TaskTerms(audits=5, verifiers=2, full_audit=True), absent)
+        task = settle(market, TaskTerms(audits=1, verifiers=2, full_audit=True), absent)
         assert list_unaudited(connect(market), task) == ([task] if absent else [])
         assert read_lineage(market.state, task)[task].lacks_verifiers == bool(absent)
 

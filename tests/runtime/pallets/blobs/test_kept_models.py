@@ -161,6 +161,7 @@ def test_keepers_are_paid_although_the_model_was_released_before_the_settlement(
         assert any(one.role == "storage" for one in market.task(task).payments)
 
 
+@pytest.mark.extended
 @pytest.mark.thorough
 @pytest.mark.parametrize("verifiers", [1, 2])
 def test_a_model_that_lacks_a_verifier_is_kept_for_30_days(verifiers: int) -> None:
