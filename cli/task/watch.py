@@ -24,7 +24,7 @@ from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets.proofs import Board
 from solvent.runtime.pallets.proofs.storage import REPLACED, WINDOW
 
-WATCHING = "Demands the model if it is withheld, and rotates keys if a worker leaves the task's group."
+WATCHING = "Downloads and releases the model, and rotates keys if a worker leaves the task's group."
 """What the submitter's secret adds to following a task."""
 
 
