@@ -43,6 +43,7 @@ from solvent.runtime.pallets.disputes.storage import (
     parameters,
 )
 from solvent.runtime.pallets.proofs.board import owes
+from solvent.runtime.pallets.proofs.debts import count_delay
 from solvent.runtime.pallets.proofs.storage import FAILED
 from solvent.runtime.pallets.tasks.accounting import hold_from_bond, lacks_free_balance
 from solvent.runtime.parameters import week_blocks
@@ -289,6 +290,7 @@ def process_commitments(ctx: Context) -> None:
 
     The time starts in the first block that knows the hearing to be final. Counted from the hearing itself, it could
     expire before anybody may reveal, because stalled finality catches up in one jump.
+    The delay of demanded states is added, or a cheat could hold up the hearing until its challenger is switched off.
     """
     limit = parameters(ctx.state).timeouts_per_block
     for item in REVELATIONS.drain(ctx, STALE_AT_ONCE * limit, limit * CALLS["disputes.timeout"]):
@@ -299,7 +301,8 @@ def process_commitments(ctx: Context) -> None:
         ctx.consume(CALLS["disputes.commit"])
         opens = HEARINGS.get(commitment.attempt, proofs.hearing_opens)(ctx, commitment.task)
         if opens or not item.could_be:
-            REVELATIONS.schedule(ctx.state, _next_check(ctx, opens), replace(item, could_be=not opens))
+            when = _next_check(ctx, opens) + (0 if opens else count_delay(ctx, commitment.task))
+            REVELATIONS.schedule(ctx.state, when, replace(item, could_be=not opens))
             continue
         balances.move_held(
             ctx, commitment.challenger, commitment_reason(item.number), treasury.ACCOUNT, commitment.bond

@@ -65,6 +65,11 @@ def compute_time_left(ctx: Context, debt: Debt) -> int:
     return max(PLACE_STATE.blocks(system.parameters(ctx.state)) - _count_used(ctx, debt), 0)
 
 
+def count_delay(ctx: Context, task_id: bytes) -> int:
+    """Return the blocks that all debtors of a task's live proof have used."""
+    return sum(_count_used(ctx, debt) for debt in DEBTS.get(ctx.state, task_id) or ())
+
+
 def _count_used(ctx: Context, debt: Debt) -> int:
     return debt.used + (ctx.clock - debt.since if debt.open else 0)
 

@@ -173,7 +173,7 @@ DEFENCES = (
         who="challenger",
         deed="reveal its commitment",
         blocks=lambda network: network.disputes.reveal_blocks,
-        besides="",
+        besides="the delay of demanded states",
         stake="its dispute bond",
     ),
     OPEN_BET,

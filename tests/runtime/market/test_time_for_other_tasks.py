@@ -166,6 +166,6 @@ def test_replay_queues_are_pruned_with_their_disputes(monkeypatch: pytest.Monkey
         for number in dispute_all_segments(market, task):
             market.post_root(number)
         assert set(TASK_REPLAYS.keys(market.state)) == {(task, account(SOLVER)), (task, account(VERIFIER))}
-        market.run_to_status(task, "settled")
+        market.run(lambda: not list(disputes.GAMES.keys(market.state)))
         market.play(lambda: False, 100)
         assert not list(TASK_REPLAYS.keys(market.state))

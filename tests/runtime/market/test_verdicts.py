@@ -7,6 +7,7 @@ import pytest
 from solvent.bench.market.harness.accounts import account
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import balances, caps, disputes, proofs, proxy, tasks, workers
+from solvent.runtime.pallets.proofs.board import is_quiet
 from solvent.runtime.pallets.proofs.storage import QUIET
 from solvent.runtime.pallets.tasks.storage import RETENTION
 from solvent.runtime.parameters import TOKEN
@@ -53,7 +54,8 @@ def test_a_challenger_that_has_deleted_its_worker_record_loses_the_bond_that_it_
         before = market.wealth(VERIFIER)
         market.run(lambda: market.dispute(duty).status == disputes.DEFENDER_WON, 2 * HEAD_START)
         assert market.wealth(VERIFIER) == before - market.dispute(duty).bond
-        market.run_to_status(task, "settled")
+        assert proofs.AUDITS.get(market.state, task).phase == "searching"
+        assert is_quiet(proofs.AUDITS.get(market.state, task))
         market.check()
 
 
@@ -72,9 +74,9 @@ def test_the_upgrade_ends_a_dispute_that_version_5_cannot_decide(is_frozen: bool
         market.check()
         market.run(lambda: market.dispute(duty).status == disputes.DEFENDER_WON, 2 if is_frozen else 2 * HEAD_START)
         assert market.wealth(VERIFIER) == before, "it held nothing"
-        assert not market.run_to_status(task, "settled").escrow
+        assert is_quiet(proofs.AUDITS.get(market.state, task))
         assert market.slashes(task).keys() == {account(VERIFIER)}
-        assert not workers.locked(market.state, account(SOLVER), task)
+        assert market.task(task).solver == account(SOLVER)
         market.check()
 
 

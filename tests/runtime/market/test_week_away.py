@@ -352,6 +352,21 @@ def test_late_answers_use_up_one_week_and_third_parties_then_demand_only_audited
     assert abs(list_demands(homes)[0].deadline - homes.clock - DAY) < 5
 
 
+@pytest.mark.extended
+def test_a_challenger_gets_the_time_for_which_a_demand_has_held_up_the_hearing(homes: Homes) -> None:
+    task = leave_after_proof(homes, FULL)
+    homes.run(lambda: homes.board(task).phase == "window")
+    calls = [(STRANGER, disputes.Commit(task, bytes(32))), (SECOND, disputes.DemandState(task, 2, b""))]
+    assert all(sent.ok for sent in homes.chain.step(calls))
+    homes.switch_off(DAY, SOLVER, VERIFIER)
+    homes.come_back(VERIFIER)
+    homes.run(lambda: homes.board(task).phase == "hearing")
+    homes.switch_off(DAY, SOLVER, VERIFIER)
+    assert homes.board(task).commitments == 1
+    homes.switch_off(2 * HOUR, SOLVER, VERIFIER)
+    assert homes.task(task).status == "settled"
+
+
 # --- the upgrade
 
 
