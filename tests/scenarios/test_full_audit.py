@@ -180,8 +180,8 @@ def test_a_private_task_is_fully_audited_by_its_readers() -> None:
 def test_a_verifier_of_an_earlier_version_is_not_drawn() -> None:
     with open_market(4) as market:
         market.set_conduct(VERIFIERS[0], offline=True)
-        market.step([(VERIFIERS[0], workers.Declare("verifier", 2))])
+        market.step([(VERIFIERS[0], workers.Declare("verifier", 7))])
         task = market.submit(SUBMITTER, FULL._replace(verifiers=4))
         assert not market.play(lambda: market.number > 8 and market.task(task).status != "pooled", 50)
-        market.step([(VERIFIERS[0], workers.Declare("verifier", 4))])
+        market.step([(VERIFIERS[0], workers.Declare("verifier", 8))])
         market.run_until(task, "assigned", "training")

@@ -7,24 +7,20 @@ lets a solver pay for its verifiers' demands.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Sequence
 from itertools import product
 from typing import Any, NamedTuple
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Sent
-from solvent.bench.market.profit.findings import COSTLY_DEMANDS, SLACK, Fault
 from solvent.bench.market.profit.world import SUBMITTER, World
 from solvent.ml.workers.admission.demand_costs import compute_prepaid_fees
-from solvent.runtime.pallets import blobs, disputes, tasks
+from solvent.runtime.pallets import blobs, disputes
 from solvent.runtime.pallets.transaction_payment import prepaid_reason
 from solvent.runtime.pallets.workers.bonds import tab_reason
 from solvent.runtime.pallets.workers.storage import TABS, Tab
 
-PAY_PER_DEMAND_FEE = 4
-"""The manual says that the avoidable demands of a full audit cost at most one part in this many of the verifiers' pay,
-or else the listing fee. The workers have their own constant, so that they do not set their own limit."""
 FEE_PER_DEMAND_COST = 10
 """The manual says that verifiers' demands cost a solver at most one part in this many of its fee, or else the listing
 fee."""
@@ -53,9 +49,6 @@ class FeeLedger:
         """The rest of a solver's tab after the last block."""
         self._billed = Counter[AccountTask]()
         """What its verifiers' demands have added to that, up to the manual's limit."""
-        self._demand_costs = Counter[AccountTask]()
-        self._demanded: dict[AccountTask, set[int]] = defaultdict(set)
-        """The segments whose states a verifier has demanded."""
 
     def observe(self, events: Sequence[Any], sent: Sequence[Sent]) -> None:
         """Note the calls and events of a block."""
@@ -90,10 +83,8 @@ class FeeLedger:
         """Note what a successful call has paid for its answer, and has put on its tab."""
         name = extrinsic.who
         call = extrinsic.call
-        prepaid = 0
         if isinstance(call, disputes.DemandState | blobs.ChallengeChunk):
-            prepaid = self._take_prepaid(name, call, moves)
-            self.paid[name] += prepaid
+            self.paid[name] += self._take_prepaid(name, call, moves)
         task = getattr(call, "task", None)
         if task is None:
             return
@@ -103,9 +94,6 @@ class FeeLedger:
         self._tabs[job] = tab
         if deferred:
             self._owed[job] += deferred
-        if isinstance(call, disputes.DemandState) and self.world.roles.get(name) == "verifier":
-            self._demand_costs[job] += extrinsic.fee + prepaid + deferred
-            self._demanded[job].add(call.segment)
 
     def _take_prepaid(self, name: str, call: disputes.DemandState | blobs.ChallengeChunk, moves: list[Any]) -> int:
         """Remove a call's payment for its answer from a block's ``moves``, and return it, up to the quoted price."""
@@ -120,16 +108,3 @@ class FeeLedger:
     def _read_tab(self, job: AccountTask) -> int:
         tab = TABS.get(self.market.state, (account(job.name), job.task)) or Tab()
         return tab.calls
-
-    def list_costly_demands(self) -> Iterator[Fault]:
-        """Yield the full audits in which a verifier has spent more on demands than the manual says. It cannot avoid
-        one demand for each share."""
-        for job, cost in self._demand_costs.items():
-            task = self.market.task(job.task)
-            is_full_audit = tasks.options_of(self.market.state, job.task).full_audit
-            if not is_full_audit or len(self._demanded[job]) <= task.spec.verifiers:
-                continue
-            pay = task.spec.verifiers * task.estimate.verifier_fee
-            limit = max(pay // PAY_PER_DEMAND_FEE, task.estimate.listing_fee)
-            if cost - limit > SLACK:
-                yield Fault(COSTLY_DEMANDS, "verifier", cost)

@@ -36,7 +36,6 @@ SLACK = TOKEN // 10
 POORER = "an honest worker is poorer"
 UNPAID = "honest work is not paid"
 OVERPAYS = "a submitter pays more than the price"
-COSTLY_DEMANDS = "demands cost a verifier more than stated"
 KEEPS_STAKE = "a caught solver keeps the promised stake"
 UNDETERRED = "a false segment pays at the stated odds"
 UNRECORDED = "the pool of a draw is not recorded"

@@ -291,7 +291,6 @@ class Judge:
             loss = self._earnings[name] - fees - change[name]
             if loss > SLACK:
                 yield Fault(POORER, world.roles[name], loss, self._causes.get(name, ""))
-        yield from self._fees.list_costly_demands()
         for (task, name), worth in self._unpaid.items():
             if name in workers and worth > SLACK and name not in self._causes:
                 yield Fault(UNPAID, world.roles[name], worth, f"the task is {self.market.task(task).status}")

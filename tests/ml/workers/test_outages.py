@@ -227,7 +227,7 @@ def test_a_replaced_solver_answers_a_demand_for_a_state_that_its_node_never_had(
     shutil.rmtree(proxied.work_dir)
     proxied.start()
     assert proxied.direct.submit_and_wait(ALICE, "disputes", disputes.DemandState(name, 3, b"")).ok
-    proxied.until(lambda: proxied.turn() or proxied.events("state_placed"))
+    proxied.until(lambda: proxied.turn() or 3 in [event["segment"] for event in proxied.events("state_placed")])
     assert [event["segment"] for event in proxied.events("state_recomputed")][:3] == [1, 2, 3]
     assert proxied.events("refused") == []
 

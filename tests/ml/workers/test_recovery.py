@@ -227,6 +227,8 @@ def test_a_state_that_no_replay_gives_is_tried_once_and_reported(market: Market)
 def test_restoring_gives_way_to_a_state_that_is_asked_for(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
     task_id = market.await_window(market.begin())
     market.stop_serving(task_id)
+    model = proofs.PROOFS.get(market.state, task_id).checkpoints[-1]
+    assert market.step([(SUBMITTER, disputes.ReleaseModel(task_id, model))])[0].ok
     for path in market.list_checkpoints(task_id)[1::2]:
         path.unlink()
     solver = market.workers[SOLVER]

@@ -171,7 +171,8 @@ def test_a_holder_earns_nothing_by_demanding_audited_states() -> None:
         free = proofs.list_audited_states(market.task(task).spec, proofs.AUDITS.get(market.state, task))
         assert all(one.ok for one in market.step([(HOLDERS[0], disputes.DemandState(task, one, b"")) for one in free]))
         market.run(lambda: not proofs.AUDITS.get(market.state, task).disputes)
-        placed = [blobs.PLACEMENTS.get(market.state, one.placement) for _, one in disputes.DEMANDS.items(market.state)]
+        demands = [disputes.DEMANDS.get(market.state, disputes.DemandKey(task, one)) for one in free]
+        placed = [blobs.PLACEMENTS.get(market.state, one.placement) for one in demands]
         assert [(one.status, one.pot) for one in placed] == [("placed", 0)] * 3
 
 

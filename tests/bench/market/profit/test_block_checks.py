@@ -159,14 +159,12 @@ def test_a_move_may_get_seven_replays_and_no_block_more(extra_blocks: int, monke
 
 @pytest.mark.extended
 @pytest.mark.parametrize("excess", [0, 1])
-def test_a_demand_may_wait_for_one_largest_placement_of_other_tasks(
-    excess: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_demand_may_wait_for_a_week_and_its_own_delivery(excess: int, monkeypatch: pytest.MonkeyPatch) -> None:
     game = build_game(ONE_DEMAND)
     limits = blobs.parameters(game.market.state)
-    largest_placement = 64 + limits.maximum_bytes // limits.bytes_per_block
+    week = max(disputes.parameters(game.market.state).clock_blocks, limits.answer_blocks)
     own_delivery = 64
-    monkeypatch.setattr(demands, "compute_queue_wait", lambda *_: largest_placement + own_delivery + excess)
+    monkeypatch.setattr(demands.debts, "compute_time_left", lambda *_: week + own_delivery + excess)
     assert list_faults(game) == ({(LATE, "solver")} if excess else set())
     assert game.judge.checks.counts["demands"] == 1
 

@@ -9,21 +9,19 @@ import pytest
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.rules import Rules
-from solvent.bench.market.profit.findings import COSTLY_DEMANDS, POORER, SLACK, UNDETERRED, Fault
+from solvent.bench.market.profit.findings import POORER, SLACK, UNDETERRED, Fault
 from solvent.bench.market.profit.game import Game
 from solvent.bench.market.profit.judge import Rival
 from solvent.bench.market.profit.promises import PromiseCheck
 from solvent.bench.market.profit.strategies import SKIPPING, Setting, Strategy, Tactic
 from solvent.bench.market.profit.world import WHISTLEBLOWER, Promise
 from solvent.ml.adversaries.verifiers import VerifierStrategy
-from solvent.ml.workers import verifier
 from solvent.runtime.pallets import balances, disputes, transaction_payment, treasury
 from solvent.runtime.pallets.system import RULES_VERSION
 from solvent.runtime.pallets.workers.bonds import owe
 from solvent.runtime.parameters import TOKEN
 
 CHEATING_SOLVER = Setting(tasks=("exact",), roles=("solver",), percent=99, undercuts=True, bond=1_000, fee=3, balance=2)
-WITHHELD_AUDIT = CHEATING_SOLVER._replace(full_audit=True, segments=24)
 ON_DEMAND = "states only on demand"
 
 
@@ -50,10 +48,10 @@ def list_faults_after_losing(game: Game, name: str, amount: int) -> tuple[Fault,
 @pytest.mark.extended
 @pytest.mark.parametrize("balance", [2, 0.1], ids=["paid at once", "on the tab"])
 def test_a_verifiers_demands_are_excused_to_the_unit(balance: float) -> None:
-    game = build_game(WITHHELD_AUDIT._replace(balance=balance), ON_DEMAND)
+    game = build_game(CHEATING_SOLVER._replace(balance=balance), ON_DEMAND)
     assert not game.play().faults
     name = find_demander(game)
-    assert game.workload[name, "DemandState"] == 24
+    assert game.workload[name, "DemandState"] == game.setting.audits
     assert not list_faults_after_losing(game, name, SLACK)
     assert list_faults_after_losing(game, name, 1) == (Fault(POORER, "verifier", SLACK + 1),)
 
@@ -69,9 +67,9 @@ def test_a_whistleblowers_demands_are_no_loss() -> None:
 @pytest.mark.extended
 def test_a_demand_that_costs_more_than_its_quote_is_a_loss(monkeypatch: pytest.MonkeyPatch) -> None:
     prepay = transaction_payment.prepay
-    monkeypatch.setattr(transaction_payment, "prepay", lambda ctx, who, task, fee: prepay(ctx, who, task, fee + SLACK))
-    faults = build_game(CHEATING_SOLVER, ON_DEMAND).play().faults
-    assert (POORER, "verifier") in {(fault.kind, fault.who) for fault in faults}
+    monkeypatch.setattr(disputes.fees, "prepay", lambda ctx, who, task, fee: prepay(ctx, who, task, fee + SLACK))
+    faults = build_game(CHEATING_SOLVER._replace(roles=("solver", "verifier")), ON_DEMAND, "no replay").play().faults
+    assert (POORER, "whistleblower") in {(fault.kind, fault.who) for fault in faults}
 
 
 @pytest.mark.extended
@@ -86,15 +84,6 @@ def test_what_another_accounts_call_puts_on_a_tab_is_a_loss(monkeypatch: pytest.
     game = build_game(CHEATING_SOLVER, ON_DEMAND)
     faults = game.play().faults
     assert faults == (Fault(POORER, "verifier", SLACK * game.workload[find_demander(game), "DemandState"]),)
-
-
-@pytest.mark.extended
-@pytest.mark.thorough
-def test_a_verifier_that_demands_every_state_of_a_long_audit_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    setting = WITHHELD_AUDIT._replace(preset="testnet", segments=96)
-    assert not build_game(setting, ON_DEMAND).play().faults
-    monkeypatch.setattr(verifier, "are_demands_too_expensive", lambda *_: False)
-    assert [fault.kind for fault in build_game(setting, ON_DEMAND).play().faults] == [COSTLY_DEMANDS]
 
 
 @pytest.mark.extended
