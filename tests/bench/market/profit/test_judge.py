@@ -51,7 +51,7 @@ def test_a_verifiers_demands_are_excused_to_the_unit(balance: float) -> None:
     game = build_game(CHEATING_SOLVER._replace(balance=balance), ON_DEMAND)
     assert not game.play().faults
     name = find_demander(game)
-    assert game.workload[name, "DemandState"] == game.setting.audits
+    assert game.workload[name, "DemandState"] == CHEATING_SOLVER.audits
     assert not list_faults_after_losing(game, name, SLACK)
     assert list_faults_after_losing(game, name, 1) == (Fault(POORER, "verifier", SLACK + 1),)
 

@@ -35,8 +35,9 @@ class VerifierPoolMarket(Market):
         super().__init__(solvers=1, verifiers=6, spec=spec, **market)
         self.options = options
         self.requirements = Requirements(3 * BOND)
-        self.author(*[(name, workers.Declare("verifier", 5)) for name in VERIFIERS])
-        self.submit(SOLVERS[0], workers.Declare("solver", 5))
+        version = 8 if options.full_audit else 5
+        self.author(*[(name, workers.Declare("verifier", version)) for name in VERIFIERS])
+        self.submit(SOLVERS[0], workers.Declare("solver", version))
 
     def submission(self) -> Any:
         plain = submission(self.spec)
