@@ -56,8 +56,8 @@ class SeatJson(TypedDict):
 
 class PlacementJson(TypedDict):
     """Blobs that a committee stores. They are the checkpoint that ``segment`` starts from or, if ``segment`` is null,
-    the task's data. A receipt for those also reserves ``room`` bytes for the model, until they are released. ``status``
-    is one of:
+    the task's data. A receipt for those also reserves ``room`` bytes for the model, until they are released. The
+    checkpoint after the last segment ``isModel``. ``status`` is one of:
 
     - ``drawing``: the committee is being drawn.
     - ``placing``: its holders must sign by clock height ``deadline``. For a task's data, validators are then asked.
@@ -73,6 +73,7 @@ class PlacementJson(TypedDict):
     placement: HashJson
     task: HashJson | None
     segment: int | None
+    isModel: bool
     status: Annotated[str, Word(PlacementStatus, ("released",))]
     opened: MomentJson
     payer: AccountJson
@@ -124,7 +125,7 @@ class HolderReceiptJson(TypedDict):
 class DemandJson(TypedDict):
     """A demand for the checkpoint that a segment starts from. If ``byVerifier`` is true, the demander was drawn to
     audit the segment, and the solver pays the holders. In a full audit, others demand it of the verifier that has
-    passed the segment. ``status`` is one of:
+    passed the segment. While the demand is open, ``debtor`` is the worker that owes it. ``status`` is one of:
 
     - ``asked``: the worker must deliver it by clock height ``deadline``.
     - ``placing``: a committee is fetching the checkpoint.
@@ -139,6 +140,7 @@ class DemandJson(TypedDict):
     segment: int
     status: str
     demander: AccountJson
+    debtor: AccountJson | None
     byVerifier: bool
     opened: MomentJson
     ended: MomentJson | None

@@ -166,7 +166,8 @@ class ProgramFiguresJson(TypedDict):
 class AuditJson(TypedDict):
     """A verifier's audit: the segments that it drew, and those that it found wrong. ``accepted`` is the block in which
     the verifier accepted, and ``deadline`` is a clock height. The ``witness`` is ``proven`` once it can no longer be
-    refuted. If the witness is a forced error, finding it pays ``jackpot``.
+    refuted. If the witness is a forced error, finding it pays ``jackpot``. In a full audit, ``share`` has the
+    segments that the verifier must replay; otherwise it is empty.
 
     The ``status`` of an audit that passes goes through these values:
 
@@ -182,6 +183,7 @@ class AuditJson(TypedDict):
     accepted: HeightJson
     deadline: AmountJson
     secretOpened: bool
+    share: list[int]
     segments: list[int]
     failed: list[int]
     gas: AmountJson
@@ -192,7 +194,8 @@ class AuditJson(TypedDict):
 
 class SegmentJson(TypedDict):
     """A segment between two checkpoints, and the verifiers that passed or failed it. Segment 0 is the initialisation,
-    if the task has one. ``firstStep`` is a position in the task's schedule.
+    if the task has one. ``firstStep`` is a position in the task's schedule. ``passedBy`` leaves out verifiers that were
+    replaced, and those that failed another segment: such a verdict says nothing about the rest.
 
     In a tolerant task, ``magnitude`` is the size of the segment's update, as the solver claims it. If every verifier
     must audit the segment, ``required`` gives the reason:
@@ -219,7 +222,11 @@ class ProofJson(TypedDict):
     whistleblowers reveal their bets in the phase ``revealing``.
 
     ``windowEnd`` is the clock height at which the phase ``window`` or ``revealing`` ends. During a hearing, it is
-    instead the number of the block in which the hearing began."""
+    instead the number of the block in which the hearing began.
+
+    ``missingVerifiers`` counts the audits that nobody has passed or is working on. If the proof is ``doomed``, its
+    solver has lost, and the proof is voided once its disputes have ended. It is ``unstaked`` if it has waited a week
+    for verifiers, so that its solver's stake was unlocked."""
 
     attempt: int
     solver: AccountJson
@@ -228,6 +235,9 @@ class ProofJson(TypedDict):
     finalRoot: HashJson
     phase: Annotated[str, Word(BoardPhase)]
     windowEnd: AmountJson
+    missingVerifiers: int
+    doomed: bool
+    unstaked: bool
     audits: list[AuditJson]
     segments: list[SegmentJson]
 
@@ -355,6 +365,7 @@ class StoredTaskJson(TaskSummaryJson):
     model: ModelJson | None
     price: AmountJson
     excluded: list[AccountJson]
+    passedOver: list[AccountJson]
     reviewers: list[AccountJson]
     payments: list[PaymentJson]
     slashes: list[PaymentJson]
@@ -408,6 +419,7 @@ class TaskDetailJson(StoredTaskJson):
       not record it.
     - ``shortage`` is set while the proof waits for a pool that meets the ``requirements``.
     - ``model`` is null if the task was submitted before runtime version 8, or is pruned.
+    - ``passedOver`` are workers that were absent or lacked the data. They are drawn again if nobody else qualifies.
     - ``reviewers`` are accounts that may not become the task's solver, because they were drawn to check the task, or
       won a dispute about it. An example is the verifier of an earlier solver's proof.
     - ``rules`` is the runtime version that the task's workers must support.

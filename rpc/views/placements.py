@@ -18,9 +18,10 @@ from solvent.rpc.views.workers import render_role_earnings
 from solvent.runtime import registry
 from solvent.runtime.codec import decode
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import blobs, disputes
+from solvent.runtime.pallets import blobs, disputes, tasks
 from solvent.runtime.pallets.blobs import Holder, Placement
 from solvent.runtime.pallets.blobs.storage import CHALLENGED, OPEN, PLACING, ChunkRefused, ReceiptSigned
+from solvent.runtime.pallets.disputes.demands import debtor_of
 from solvent.runtime.state import State
 
 MAX_EVENTS = 500
@@ -64,10 +65,12 @@ def summarize(node: NodeView, indexes: Indexes, name: bytes) -> PlacementJson | 
     else:
         return None
     live = placement if placement is not None and placement.status in OPEN else None
+    task = tasks.TASKS.get(state, row.task)
     return {
         "placement": hex_of(name),
         "task": hex_of(row.task),
         "segment": row.segment or None,
+        "isModel": task is not None and row.segment == tasks.segment_count(task.spec),
         "status": placement.status if placement is not None else "released",
         "opened": blocks.moment(node.ledger, row.height),
         "indexedFrom": hex(indexes.events_since(row.height)),
@@ -157,21 +160,24 @@ def render_demand(node: NodeView, indexes: Indexes, state: State, place: bytes) 
     may_have_ended_unseen = height < indexes.cursor.first and not row.outcome and not is_open
     if terms is None or may_have_ended_unseen:
         return None
+    debtor = None
     if row.outcome:
         status = row.outcome
     elif current is None or not current.open:
         status = "void"
     else:
         status = "placing" if current.answered else "asked"
+        debtor = debtor_of(state, tasks.require_task(state, row.task), current)
     return {
         "task": hex_of(row.task),
         "segment": row.segment,
         "status": status,
         "demander": to_ss58(terms.demander),
+        "debtor": None if debtor is None else to_ss58(debtor),
         "byVerifier": terms.by_verifier,
         "opened": blocks.moment(node.ledger, height),
         "indexedFrom": hex(indexes.events_since(height)),
         "ended": blocks.moment(node.ledger, row.ended) if row.ended else None,
-        "deadline": str(terms.deadline),
+        "deadline": str(current.deadline if current is not None and current.open else terms.deadline),
         "placement": summarize(node, indexes, current.placement) if current and current.answered else None,
     }

@@ -8,7 +8,7 @@ from solvent.chain.ledger import Ledger
 from solvent.rpc.answers.chain import MomentJson
 from solvent.rpc.answers.explorer import ValidatorPresenceJson, WorkerPresence
 from solvent.runtime.block import slot_of
-from solvent.runtime.pallets import staking, timestamp, workers
+from solvent.runtime.pallets import staking, system, timestamp, workers
 from solvent.runtime.pallets.workers import Worker, presence
 from solvent.runtime.state import State
 
@@ -20,6 +20,12 @@ UNREAD = "unknown"
 def find_presence(state: State, worker: Worker) -> WorkerPresence:
     """Return a worker's presence in one word."""
     return "absent" if not worker.bond or presence.is_absent(state, worker.account, worker.role) else "active"
+
+
+def find_extension(state: State, account: bytes, task_id: bytes) -> int:
+    """Return the blocks that the chain will add to a job's deadline for its worker's time away."""
+    is_granted = system.RUNTIME_VERSION.get(state) >= presence.ABSENCE_SINCE
+    return presence.compute_extension(state, account, task_id) if is_granted else 0
 
 
 def find_last_renewal(state: State, account: bytes, role: str) -> int:

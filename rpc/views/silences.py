@@ -9,7 +9,7 @@ from typing import NamedTuple
 from solvent.chain.ledger import Ledger
 from solvent.rpc.answers.tasks import Outlook, SilenceJson
 from solvent.rpc.views.blocks import mean_block_milliseconds
-from solvent.rpc.views.presence import find_last_renewal, render_sighting
+from solvent.rpc.views.presence import find_extension, find_last_renewal, render_sighting
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs import silence as verifier_silence
@@ -69,9 +69,6 @@ def _find_silent_jobs(state: State, task_id: bytes) -> Iterator[_SilentJob]:
     if version < presence.SINCE:
         return
 
-    def find_extension(account: bytes) -> int:
-        return presence.compute_extension(state, account, task_id) if version >= presence.ABSENCE_SINCE else 0
-
     if silence := as_of(version, solver_silence.find_silence)(state, task_id):
         task = tasks.require_task(state, task_id)
         heartbeat = tasks.PROGRESS.get(state, task_id)
@@ -80,7 +77,7 @@ def _find_silent_jobs(state: State, task_id: bytes) -> Iterator[_SilentJob]:
             role=workers.SOLVER,
             # Of the acceptance, the chain keeps only the clock height, which is never above its block.
             last_call=max(silence.since, heartbeat.block if heartbeat else 0),
-            deadline=task.deadline + find_extension(task.solver),
+            deadline=task.deadline + find_extension(state, task.solver, task_id),
             replaceable_from=silence.replaceable_from,
             has_replacement=partial(as_of(version, solver_silence.has_replacement), state, task_id),
         )
@@ -91,7 +88,7 @@ def _find_silent_jobs(state: State, task_id: bytes) -> Iterator[_SilentJob]:
                 account=audit.verifier,
                 role=workers.VERIFIER,
                 last_call=audit.accepted,
-                deadline=audit.deadline + find_extension(audit.verifier),
+                deadline=audit.deadline + find_extension(state, audit.verifier, task_id),
                 replaceable_from=silence.replaceable_from,
                 has_replacement=partial(
                     as_of(version, verifier_silence.has_replacement), state, task_id, audit.verifier

@@ -26,6 +26,7 @@ from solvent.rpc.index.rows import SEEDED_POSITION, TaskRow
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks, pruned_tasks
 from solvent.rpc.views.assurance import render_assurance
+from solvent.rpc.views.presence import find_extension
 from solvent.rpc.views.programs import find_outline
 from solvent.rpc.views.render import hex_of, render_record
 from solvent.rpc.views.scalars import f32_number
@@ -33,7 +34,10 @@ from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups, profiles, proofs, reports, system, tasks, workers
 from solvent.runtime.pallets.proofs import Board, Proof
-from solvent.runtime.pallets.proofs.draw import find_largest, find_standstill
+from solvent.runtime.pallets.proofs.board import count_missing, is_doomed, is_live
+from solvent.runtime.pallets.proofs.draw import audit_segments, find_largest, find_standstill
+from solvent.runtime.pallets.proofs.search import is_unstaked
+from solvent.runtime.pallets.proofs.storage import OPENED, REPLACED
 from solvent.runtime.pallets.tasks import Task, first_segment, segment_count, segment_steps
 from solvent.runtime.pallets.tasks.required_version import needs_slashable_solver
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED, SETTLED
@@ -111,6 +115,7 @@ def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTa
     pool = drawn.pool if drawn else None
     is_upper_bound = options.recompute and _may_be_deep(state, task_id, task)
     assurance = render_assurance(task.spec, task.estimate, market, options, pool, is_upper_bound)
+    extension = find_extension(state, task.solver, task_id) if task.status == tasks.TaskStatus.TRAINING else 0
     payments, slashes = pruned_tasks.money_of(node, state, task_id, task)
     return {
         **summarize(node, state, task_id, task),
@@ -125,10 +130,11 @@ def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTa
         "model": _render_model(state, task_id),
         "price": str(task.price),
         "excluded": [to_ss58(account) for account in task.excluded],
+        "passedOver": [to_ss58(account) for account in tasks.PASSED.get(state, task_id) or ()],
         "reviewers": [to_ss58(account) for account in task.reviewers],
         "payments": [render_record(payment) for payment in payments],
         "slashes": [render_record(slash) for slash in slashes],
-        "deadline": str(task.deadline),
+        "deadline": str(task.deadline + extension),
         "rules": tasks.required_version_of(state, task_id),
         "program": outline.figures if outline else None,
         "profile": profile_of(state, task_id, task),
@@ -239,6 +245,7 @@ def proof_of(node: NodeView, state: State, task_id: bytes, task: Task) -> ProofJ
     proof, board = proofs.PROOFS.get(state, task_id), proofs.AUDITS.get(state, task_id)
     if proof is None or board is None:
         return None
+    options = tasks.options_of(state, task_id)
     return {
         "attempt": proof.attempt,
         "solver": to_ss58(proof.solver),
@@ -247,7 +254,10 @@ def proof_of(node: NodeView, state: State, task_id: bytes, task: Task) -> ProofJ
         "finalRoot": hex_of(proof.checkpoints[-1]),
         "phase": board.phase,
         "windowEnd": str(board.window),
-        "audits": [_audit(audit) for audit in board.audits],
+        "missingVerifiers": count_missing(task, board, options) if is_live(board) else 0,
+        "doomed": is_live(board) and is_doomed(state, task_id, task),
+        "unstaked": is_unstaked(state, task_id),
+        "audits": [_audit(state, task_id, task, audit) for audit in board.audits],
         "segments": _segments(task, proof, board, workers.parameters(state).largest_audits),
     }
 
@@ -281,13 +291,17 @@ def _report(audit: proofs.Audit, segment: int, report: reports.Report, checked: 
     }
 
 
-def _audit(audit: proofs.Audit) -> AuditJson:
+def _audit(state: State, task_id: bytes, task: Task, audit: proofs.Audit) -> AuditJson:
+    options = tasks.options_of(state, task_id)
+    extension = find_extension(state, audit.verifier, task_id) if audit.status == OPENED else 0
+    has_share = options.full_audit and audit.status != REPLACED
     return {
         "verifier": to_ss58(audit.verifier),
         "status": audit.status,
         "accepted": hex(audit.accepted),
-        "deadline": str(audit.deadline),
+        "deadline": str(audit.deadline + extension),
         "secretOpened": bool(audit.secret),
+        "share": list(audit_segments(task.spec, audit, audit.secret, options)) if has_share else [],
         "segments": list(audit.segments),
         "failed": list(audit.failed),
         "gas": str(audit.gas),
@@ -320,6 +334,6 @@ def _segment(task: Task, proof: Proof, board: Board, segment: int, reasons: dict
         "end": hex_of(proof.checkpoints[segment]),
         "magnitude": f32_number(proof.magnitudes[segment - 1]) if segment and proof.magnitudes else None,
         "required": reasons.get(segment) if segment in board.required else None,
-        "passedBy": [to_ss58(audit.verifier) for audit in drawn if segment not in audit.failed],
+        "passedBy": [to_ss58(audit.verifier) for audit in drawn if not audit.failed and audit.status != REPLACED],
         "failedBy": [to_ss58(audit.verifier) for audit in drawn if segment in audit.failed],
     }

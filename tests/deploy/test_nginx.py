@@ -25,11 +25,10 @@ from solvent.downloads.url_policy import Reach
 from solvent.errors import FetchFailed, RpcFailed
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
 from solvent.runtime.crypto import derive_seed
-from tests.support.node import ROOT, running_node
+from tests.support.nginx import NGINX, SHIPPED, running_nginx
+from tests.support.node import running_node
 
-NGINX = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
 RATE = 60
-SHIPPED = (ROOT / "deploy" / "nginx.conf").read_text(encoding="utf-8")
 BARE = """server {
     listen 443 ssl;
     ssl_certificate /etc/letsencrypt/live/node.example.org/fullchain.pem;
@@ -37,19 +36,6 @@ BARE = """server {
     location / { proxy_pass http://127.0.0.1:9944; }
 }"""
 pytestmark = [pytest.mark.story, pytest.mark.skipif(not NGINX, reason="needs nginx; make test-deploy insists on it")]
-
-
-def write_configuration(folder: Path, port: int, node: str, site: str) -> Path:
-    """A site with this test's ports and certificate, inside the least that nginx needs around it."""
-    making = "openssl req -x509 -newkey ed25519 -nodes -keyout privkey.pem -out fullchain.pem -subj /CN=test -addext"
-    subprocess.run([*making.split(), "subjectAltName=IP:127.0.0.1"], cwd=folder, check=True, capture_output=True)
-    site = site.replace("listen 443", f"listen 127.0.0.1:{port}").replace("127.0.0.1:9944", node)
-    site = site.replace("/etc/letsencrypt/live/node.example.org", str(folder))
-    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
-    paths = " ".join(f"{kind}_temp_path {folder}/{kind};" for kind in kinds)
-    main = f"daemon off; master_process off; pid {folder}/pid; events {{}} http {{ access_log off; {paths}\n{site}}}"
-    (folder / "nginx.conf").write_text(main, encoding="utf-8")
-    return folder / "nginx.conf"
 
 
 @pytest.fixture
@@ -65,16 +51,13 @@ def behind_nginx(site: str, settings: RpcSettings, tmp_path: Path, monkeypatch: 
     with running_node(tmp_path / "node", rpc=settings) as (node, direct):
         assert direct.call("system_peers") == []
         port = reserve_port()
-        file = write_configuration(tmp_path, port, f"127.0.0.1:{node.rpc_port}", site)
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "fullchain.pem"))
-        command = [str(NGINX), "-e", "stderr", "-c", str(file)]
-        with subprocess.Popen(command) as nginx:
-            try:
-                with Client(f"https://127.0.0.1:{port}", patience=20.0) as client:
-                    assert client.call("system_name")
-                    yield client
-            finally:
-                nginx.kill()
+        with (
+            running_nginx(site, tmp_path, port, node.rpc_port),
+            Client(f"https://127.0.0.1:{port}", patience=20.0) as client,
+        ):
+            assert client.call("system_name")
+            yield client
 
 
 def post(client: Client, source: str, body: Any, headers: dict[str, str]) -> Any:

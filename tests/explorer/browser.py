@@ -52,6 +52,7 @@ class Browser:
         ):
             options.add_argument(argument)
         options.add_argument(f"--user-data-dir={profile}")
+        options.accept_insecure_certs = True  # that of the tests' own nginx
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         service = Service(DRIVER, port=reserve_port())  # Selenium would probe for a port, which others could take
         self.driver = webdriver.Chrome(service=service, options=options)

@@ -16,7 +16,7 @@ def pool_task(recorded: RecordedNode) -> tuple[dict[str, Any], dict[str, Any]]:
     """Let the recorded task wait, after its first solver has declined. Return it and its second solver."""
     task = recorded.answers["tasks_get"]
     solvers = [worker for worker in recorded.answers["workers_list"]["items"] if worker["role"] == "solver"]
-    recorded.answers["workers_list"] = {"items": [solver | {"capacity": 1} for solver in solvers], "next": None}
+    recorded.answers["workers_list"] = {"items": [solver | {"presence": "active"} for solver in solvers], "next": None}
     (other,) = (solver for solver in recorded.answers["workers_list"]["items"] if solver["account"] == task["solver"])
     task.update(status="pooled", solver=None, attempt=0, slashes=[], proof=None, disputes=[], step=0)
     return task, other
@@ -33,6 +33,11 @@ def test_a_declined_task_says_what_to_check_and_who_is_left(recorded: RecordedNo
     window.open("task/0x01")
     window.wait_for("waiting for another solver", "No other solver could take it", "solvent task cancel")
     assert window.overflow() <= 0
+
+    task.update(passedOver=task["excluded"], excluded=[])
+    window.open("task/0x02")
+    window.wait_for("1 solver declined this task", "are asked again")
+    assert "solvent task cancel" not in window.text
     assert window.errors(NO_SOCKET) == []
 
 

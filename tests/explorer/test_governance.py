@@ -6,7 +6,10 @@ from collections.abc import Iterator
 
 import pytest
 
+from solvent.runtime.codec import replace
 from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import balances, democracy
+from solvent.runtime.pallets.governance.quorum import NETWORK_QUORUM, QUORUM, compute_quorum
 from tests.explorer.browser import NO_SOCKET, PHONE, Browser
 from tests.explorer.page_checks import HOSTILE, MIXED_COMPONENTS, U64_MAX
 from tests.explorer.recorded import RecordedNode
@@ -48,6 +51,37 @@ def test_a_referendum_shows_its_tally_threshold_and_remaining_time(
     assert window.one(f"{first} .mark-needed").get_attribute("style") == f"left: {vote['needed'] / 1e7:g}%;"
     label = window.one(f"{first} .ballot-bar").get_attribute("aria-label")
     assert label == "74.1\u202f% yes, 79.2\u202f% needed"
+    assert window.errors(NO_SOCKET) == []
+
+
+def test_a_majority_without_its_quorum_is_not_passing_and_a_seat_names_its_least_support(
+    governance_chain: ReferendumHistory, window: Browser, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    window.open("governance")
+    window.wait_for("Referendum #3")
+    assert "quorum" not in window.text.lower()  # a chain with one author has none
+    assert "a seat needs" not in window.text
+
+    state = governance_chain.chain.state
+    monkeypatch.setattr(governance_chain.view.ledger, "state", lambda *_: state)
+    QUORUM.put(state, NETWORK_QUORUM)
+    vote = democracy.REFERENDA.get(state, 4)
+    assert vote is not None
+    quorum = compute_quorum(state, balances.ISSUANCE.get(state))
+    for support, words in (
+        (quorum - 1, ("not passing", "Quorum not reached")),
+        (quorum, ("passing", "Quorum reached")),
+    ):
+        democracy.REFERENDA.put(state, 4, replace(vote, ayes=(0, support, *vote.ayes[2:])))
+        window.open("referendum/4")
+        window.wait_for("100.0\u202f%", "5.0\u202f% of all tokens must vote yes", words[1])
+        assert window.one(".page-head .badge").text == words[0]
+    window.resize(PHONE)
+    window.open("governance")
+    window.wait_for("Quorum reached", "A seat needs a support of")
+    least = int(window.one(".members + p data").get_attribute("value") or 0)
+    assert least == int(governance_chain.result("governance_council")["leastSupport"]) > 0
+    assert window.overflow() <= 0
     assert window.errors(NO_SOCKET) == []
 
 

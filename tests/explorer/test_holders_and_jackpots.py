@@ -48,9 +48,9 @@ def test_a_holder_links_to_its_receipts_and_those_to_the_whole_committee(
     window.open("holders")
     window.wait_for("Holders", "3 of 5", "Placements", "available", "released")
     window.open(f"worker/{to_ss58(account(HOLDERS[1]))}")
-    window.wait_for("holder", "Receipts", "data", "Earnings")
-    window.one("td a[href^='#/placement/']").click()
-    window.wait_for("Task data", "5 holders store the", "Committee", "Enough holders have signed")
+    window.wait_for("holder", "Receipts", "data", "model", "Earnings")
+    window.one(f"td a[href='#/placement/0x{holder_chain.second.hex()}']").click()
+    window.wait_for("Task data", "5 nodes store the", "Committee", "Enough receipts are signed")
     assert len(window.all(".track .stage")) == 4
     assert window.errors(NO_SOCKET) == []
 

@@ -38,6 +38,17 @@ def test_a_task_says_what_becomes_of_its_silent_worker(
 
 
 @pytest.mark.thorough
+def test_on_runtime_7_a_task_shows_its_absent_verifier_and_no_model(recorded: RecordedNode, window: Browser) -> None:
+    market = PresenceMarket(runtime=7)
+    silence_worker(market, "verifier")
+    recorded.answers["tasks_get"] = StateNode(market).call("tasks_get", f"0x{market.task_id.hex()}")
+    window.open("task/0x00")
+    window.wait_for("has been absent since block", "0 of 1 passed")
+    assert window.all("[key='section-Model'], [key='section-Waiting for']") == []
+    assert window.errors(NO_SOCKET) == []
+
+
+@pytest.mark.thorough
 def test_the_timeline_tells_silence_from_a_missed_deadline(recorded: RecordedNode, window: Browser) -> None:
     entries = recorded.answers["tasks_timeline"]["items"]
     first, second = (entry for entry in entries if entry["kind"] == "accepted")

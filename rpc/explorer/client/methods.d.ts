@@ -798,7 +798,7 @@ export interface CallTypes {
    */
   "disputes.open": { task: Bytes; segment: Integer };
   /**
-   * Demand a state of a task's solver.
+   * Demand a state of a task's proof.
    * - `task`: The task's id.
    * - `segment`: The segment that starts from the state; one past the last for the final state.
    * - `secret`: A verifier's secret, which shows that it drew the segment. Anybody else leaves it empty.
@@ -1055,14 +1055,15 @@ export interface Assurance { level: string; detection: string; loss: string; det
 /**
  * A verifier's audit: the segments that it drew, and those that it found wrong. `accepted` is the block in which the
  * verifier accepted, and `deadline` is a clock height. The `witness` is `proven` once it can no longer be refuted. If
- * the witness is a forced error, finding it pays `jackpot`. The `status` of an audit that passes goes through these
- * values: - `drawn`, `accepted`: the verifier is drawn, and then accepts. - `opened`: its segments are fixed, and it
- * replays them. - `sealed`: it has passed them, and has posted the hashes of a true and a false witness. - `called`: a
- * beacon has selected the witness that it must reveal. - `passed`: it has revealed that witness.
+ * the witness is a forced error, finding it pays `jackpot`. In a full audit, `share` has the segments that the
+ * verifier must replay; otherwise it is empty. The `status` of an audit that passes goes through these values: -
+ * `drawn`, `accepted`: the verifier is drawn, and then accepts. - `opened`: its segments are fixed, and it replays
+ * them. - `sealed`: it has passed them, and has posted the hashes of a true and a false witness. - `called`: a beacon
+ * has selected the witness that it must reveal. - `passed`: it has revealed that witness.
  * - `status`: drawn, accepted, opened, passed, failed, disputing, accusing, sealed, called, confirmed, replaced,
  *   voided; later releases may add values
  */
-export interface Audit { verifier: string; status: string; accepted: string; deadline: string; secretOpened: boolean; segments: Array<number>; failed: Array<number>; gas: string; witness: string | null; proven: boolean; jackpot: string }
+export interface Audit { verifier: string; status: string; accepted: string; deadline: string; secretOpened: boolean; share: Array<number>; segments: Array<number>; failed: Array<number>; gas: string; witness: string | null; proven: boolean; jackpot: string }
 
 /** A blob: the Merkle root of its 4 KiB chunks, and its size in bytes. */
 export interface Blob { root: string; size: string }
@@ -1169,12 +1170,14 @@ export interface Decision { kind: "SetParameters" | "ScheduleRules" | "Pay" | "C
 
 /**
  * A demand for the checkpoint that a segment starts from. If `byVerifier` is true, the demander was drawn to audit the
- * segment, and the solver pays the holders. `status` is one of: - `asked`: the solver must respond by clock height
- * `deadline`. - `placing`: a committee is fetching the checkpoint. - `delivered`: the checkpoint is available. -
- * `withheld`: the solver did not deliver, and lost its proof. - `void`: the proof was voided for another reason. If
- * `indexedFrom` is above 0x0, events before that block are unknown, and the demand may be older than `opened`.
+ * segment, and the solver pays the holders. In a full audit, others demand it of the verifier that has passed the
+ * segment. While the demand is open, `debtor` is the worker that owes it. `status` is one of: - `asked`: the worker
+ * must deliver it by clock height `deadline`. - `placing`: a committee is fetching the checkpoint. - `delivered`: the
+ * checkpoint is available. - `withheld`: the worker did not deliver. A solver has lost its proof, and a verifier is
+ * replaced. - `void`: the proof was voided for another reason. If `indexedFrom` is above 0x0, events before that block
+ * are unknown, and the demand may be older than `opened`.
  */
-export interface Demand { task: string; segment: number; status: string; demander: string; byVerifier: boolean; opened: Moment; ended: Moment | null; deadline: string; placement: Placement | null; indexedFrom: string }
+export interface Demand { task: string; segment: number; status: string; demander: string; debtor: string | null; byVerifier: boolean; opened: Moment; ended: Moment | null; deadline: string; placement: Placement | null; indexedFrom: string }
 
 /**
  * The consensus data in a block's header. Each item of `logs` has a `kind` (Slot, BeaconOutput, NextAuthorities or
@@ -1233,7 +1236,7 @@ export interface DuePart { payment: number; height: string; to: string; amount: 
 /**
  * A payment to a worker, a slash, or a fee. See `Payment` for roles such as `audit_repaid`.
  * - `role`: solver, verifier, treasury, jackpot, listing, refund, challenger, whistleblower, audit_repaid, storage,
- *   holder, defender, storage; later releases may add values
+ *   holder, defender; later releases may add values
  */
 export interface Earning { block: string; time: number | null; task: string; role: string; feeFor: string | null; amount: string; kind: "paid" | "slashed" }
 
@@ -1450,11 +1453,12 @@ export interface Methods { methods: Array<string>; described: Array<Method> }
 
 /**
  * What the network keeps of a task's final state: at most `size` bytes, for at most `fee` from the escrow. `status` is
- * `awaited` from the proof until others have signed for the model, and then `kept`. It is `none` before the proof, and
- * once the model is released. `until` is the clock height by which an awaited model is due, or until which a kept one
- * is kept. Settlement sets it to a week later.
+ * `awaited` from the proof until others have signed for the model, and then `kept`. It is `released` or `withheld`
+ * only while the proof is at stake, and otherwise `none`. `until` is the clock height by which an awaited model is
+ * due, or until which a kept one is kept. Settlement sets it to a week later.
+ * - `status`: awaited, kept, released, withheld, none; later releases may add values
  */
-export interface Model { size: string; fee: string; status: "none" | "awaited" | "kept"; placement: string | null; until: string | null }
+export interface Model { size: string; fee: string; status: string; placement: string | null; until: string | null }
 
 /** A block's number and time. */
 export interface Moment { block: string; time: number | null }
@@ -1647,20 +1651,21 @@ export interface Place { number: string; hash: string }
 
 /**
  * Blobs that a committee stores. They are the checkpoint that `segment` starts from or, if `segment` is null, the
- * task's data. A receipt for those also reserves `room` bytes for the model, until they are released. `status` is one
- * of: - `drawing`: the committee is being drawn. - `placing`: its holders must sign by clock height `deadline`. For a
- * task's data, validators are then asked. - `placed`: at least `needed` holders have signed. - `failed`: too few
- * signed. - `lost`: too few remain. - `released`: the task has ended. Each holder that signed then receives `pay`. If
- * `indexedFrom` is above 0x0, events before that block are unknown, and the placement may be older than `opened`.
+ * task's data. A receipt for those also reserves `room` bytes for the model, until they are released. The checkpoint
+ * after the last segment `isModel`. `status` is one of: - `drawing`: the committee is being drawn. - `placing`: its
+ * holders must sign by clock height `deadline`. For a task's data, validators are then asked. - `placed`: at least
+ * `needed` holders have signed. - `failed`: too few signed. - `lost`: too few remain. - `released`: the task has
+ * ended. Each holder that signed then receives `pay`. If `indexedFrom` is above 0x0, events before that block are
+ * unknown, and the placement may be older than `opened`.
  * - `status`: drawing, placing, placed, failed, lost, released; later releases may add values
  */
-export interface Placement { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; room: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; indexedFrom: string }
+export interface Placement { placement: string; task: string | null; segment: number | null; isModel: boolean; status: string; opened: Moment; payer: string; blobs: number; size: string; room: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; indexedFrom: string }
 
 /**
  * A placement with its blobs and open chunk challenges (both empty after release), and its events, oldest first.
  * - `status`: drawing, placing, placed, failed, lost, released; later releases may add values
  */
-export interface PlacementDetail { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; room: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; indexedFrom: string; contents: Array<Blob>; challenges: Array<ChunkChallenge>; events: Array<Event> }
+export interface PlacementDetail { placement: string; task: string | null; segment: number | null; isModel: boolean; status: string; opened: Moment; payer: string; blobs: number; size: string; room: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; indexedFrom: string; contents: Array<Blob>; challenges: Array<ChunkChallenge>; events: Array<Event> }
 
 /** A point of the loss curve. */
 export interface Point { attempt: number; step: number; loss: number | string; block: string; time: number | null }
@@ -1691,9 +1696,12 @@ export interface ProgramTotals { inputs: number; nodes: number; state: number; m
  * A proof-of-learning with its audits. Challengers reveal their challenges in the phase `hearing`, and whistleblowers
  * reveal their bets in the phase `revealing`. `windowEnd` is the clock height at which the phase `window` or
  * `revealing` ends. During a hearing, it is instead the number of the block in which the hearing began.
+ * `missingVerifiers` counts the audits that nobody has passed or is working on. If the proof is `doomed`, its solver
+ * has lost, and the proof is voided once its disputes have ended. It is `unstaked` if it has waited a week for
+ * verifiers, so that its solver's stake was unlocked.
  * - `phase`: searching, auditing, window, hearing, revealing, void, done; later releases may add values
  */
-export interface Proof { attempt: number; solver: string; registered: Moment; manifest: string; finalRoot: string; phase: string; windowEnd: string; audits: Array<Audit>; segments: Array<Segment> }
+export interface Proof { attempt: number; solver: string; registered: Moment; manifest: string; finalRoot: string; phase: string; windowEnd: string; missingVerifiers: number; doomed: boolean; unstaked: boolean; audits: Array<Audit>; segments: Array<Segment> }
 
 /** The format of amounts (one token is 10 to the power of `tokenDecimals` units) and of addresses. */
 export interface Properties { ss58Format: number; tokenDecimals: number; tokenSymbol: string }
@@ -1808,11 +1816,12 @@ export interface Seat { holder: string; signed: boolean }
 
 /**
  * A segment between two checkpoints, and the verifiers that passed or failed it. Segment 0 is the initialisation, if
- * the task has one. `firstStep` is a position in the task's schedule. In a tolerant task, `magnitude` is the size of
- * the segment's update, as the solver claims it. If every verifier must audit the segment, `required` gives the
- * reason: - `largest`: it has one of the largest updates. - `standstill`: it precedes a segment whose update is zero.
- * - `failed`: a verifier called it false, and was replaced. - `refuted`: a verifier reported on it or called it
- * correct, and lost a dispute about that.
+ * the task has one. `firstStep` is a position in the task's schedule. `passedBy` leaves out verifiers that were
+ * replaced, and those that failed another segment: such a verdict says nothing about the rest. In a tolerant task,
+ * `magnitude` is the size of the segment's update, as the solver claims it. If every verifier must audit the segment,
+ * `required` gives the reason: - `largest`: it has one of the largest updates. - `standstill`: it precedes a segment
+ * whose update is zero. - `failed`: a verifier called it false, and was replaced. - `refuted`: a verifier reported on
+ * it or called it correct, and lost a dispute about that.
  */
 export interface Segment { segment: number; firstStep: number; steps: number; start: string | null; end: string; magnitude: number | string | null; required: string | null; passedBy: Array<string>; failedBy: Array<string> }
 
@@ -1930,7 +1939,8 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
  * `lineage`. - `assurance` assumes honest verifiers, and a solver that can be slashed. - `pool` is who could have been
  * drawn to audit the latest proof. It is null before a draw, or if the runtime did not record it. - `shortage` is set
  * while the proof waits for a pool that meets the `requirements`. - `model` is null if the task was submitted before
- * runtime version 8, or is pruned. - `reviewers` are accounts that may not become the task's solver, because they were
+ * runtime version 8, or is pruned. - `passedOver` are workers that were absent or lacked the data. They are drawn
+ * again if nobody else qualifies. - `reviewers` are accounts that may not become the task's solver, because they were
  * drawn to check the task, or won a dispute about it. An example is the verifier of an earlier solver's proof. -
  * `rules` is the runtime version that the task's workers must support. - `readers` is set if the task is private. Its
  * workers are drawn from that allowlist. - `losses` is the blob with the loss of every step, once the solver has
@@ -1940,7 +1950,7 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
-export interface TaskDetail { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; indexedFrom: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; model: Model | null; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; evaluatedBy: Array<string>; disputes: Array<DisputeSummary>; silences: Array<Silence> }
+export interface TaskDetail { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; indexedFrom: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; model: Model | null; price: string; excluded: Array<string>; passedOver: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; evaluatedBy: Array<string>; disputes: Array<DisputeSummary>; silences: Array<Silence> }
 
 /**
  * The description of one training task. The hash of its canonical bytes is the task's id.

@@ -20,12 +20,15 @@ function missingPool(task) {
 }
 
 /** What narrowed the pool, whether the task waits for it, and whether its solver can be slashed. */
-function poolNotes({ pool: drawn, shortage, requirements, rules }) {
+function poolNotes({ pool: drawn, shortage, requirements, rules, proof }) {
   const exclusions = drawn?.pool.exclusions ?? [];
   const describe = ({ reason, stake }) => `${EXCLUSION[reason] ?? reason} (${shareOf(stake, drawn.pool)})`;
   const outside = exclusions.map(describe);
   return [
     outside.length ? `Verifier stake that could not be drawn: ${outside.join(", ")}.` : null,
+    proof?.unstaked
+      ? "The solver's stake was unlocked while its proof waited, so it could not be slashed since."
+      : null,
     shortage ? "The audit is waiting for the pool of verifiers that the submitter requires." : null,
     drawn?.waited_out ? "Verifiers were drawn from a smaller pool than the submitter required." : null,
     Number(drawn?.replaced)
@@ -43,7 +46,14 @@ export function assurancePanel(task) {
   const isFull = assurance.level === "full";
   return ui.section(
     "Assurance",
-    isFull ? "every segment is replayed" : "sampled audits",
+    task.result?.audited === false
+      ? "as requested, not as done"
+      : isFull
+        ? "every segment is replayed"
+        : "sampled audits",
+    task.result?.audited === false
+      ? h("p", { class: "bad-text" }, "This task settled without its whole audit, so the following does not hold.")
+      : null,
     h("p", {}, format.sanitize(assurance.text, 1000)),
     [missingPool(task), ...poolNotes(task)]
       .filter(Boolean)

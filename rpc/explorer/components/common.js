@@ -162,6 +162,12 @@ export function number(value, unit = "") {
   );
 }
 
+/** Ascending integers, such as segments, as at most `limit` ranges. */
+export function numberList(numbers = [], limit = 24) {
+  const ranges = format.ranges(numbers.map(Number));
+  return h("span", { class: "numbers" }, ranges.slice(0, limit).join(", "), ranges.length > limit ? " …" : "");
+}
+
 export function time(milliseconds, { both = false } = {}) {
   if (milliseconds === null || milliseconds === undefined) return h("span", { class: "dim" }, "time unknown");
   const exact = format.localTime(milliseconds);
@@ -178,11 +184,14 @@ export function time(milliseconds, { both = false } = {}) {
 /** The finalized height and the block time, set by `lib/chain_head.js`. Deadlines count finalized blocks. */
 export const finalityClock = { finalized: null, milliseconds: null };
 
+/** From this time on, whole hours or days would hide too much: 47 hours are not "1 d". */
+const LONG_WAIT_MS = 3_600_000;
+
 /** A finalized height as a deadline: "block 245, in 3 min". */
 export function deadline(height) {
   const left = finalityClock.finalized === null ? 0 : Number(height) - finalityClock.finalized;
-  const soon =
-    left > 0 && finalityClock.milliseconds ? `, in ${format.duration(left * finalityClock.milliseconds)}` : "";
+  const time = left * finalityClock.milliseconds;
+  const soon = time > 0 ? `, in ${time < LONG_WAIT_MS ? format.duration(time) : format.durationInWords(time)}` : "";
   return h(
     "span",
     { class: "until", title: left > 0 ? format.count(left, "finalized block") : null },

@@ -6,12 +6,25 @@ import { isOver, totalCost } from "./tables.js";
 import { TREASURY } from "../lib/known_accounts.js";
 
 /** The roles that only the escrow pays, and those that only slashed stakes pay. Both pay `jackpot` and `refund`. */
-const FROM_ESCROW = ["solver", "verifier", "treasury", "listing"];
+const FROM_ESCROW = ["solver", "verifier", "storage", "treasury", "listing"];
 const FROM_BOTH = ["jackpot", "refund"];
 
 const total = (rows) => rows.reduce((sum, row) => sum + BigInt(row.amount), 0n);
 
 const paymentsFor = (task, ...roles) => task.payments.filter((payment) => roles.includes(payment.role));
+
+/** Whether the escrow made a payment. It also pays the audits of a void proof whose solver had no stake left. */
+function isFromEscrow({ payments, proof }, payment) {
+  if (payment.role !== "audit_repaid" || !proof?.unstaked || proof.phase !== "void")
+    return FROM_ESCROW.includes(payment.role);
+  const repaid = proof.audits.filter((audit) => audit.status !== "replaced" && audit.segments.length);
+  return repaid.some(
+    ({ verifier }) =>
+      payment === payments.findLast(({ role, account }) => role === payment.role && account === verifier),
+  );
+}
+
+const escrowPayments = (task) => task.payments.filter((payment) => isFromEscrow(task, payment));
 
 /** The rest of the escrow is refunded last, when the task ends. Earlier refunds come from slashed stakes. */
 function escrowRefund(task) {
@@ -25,7 +38,7 @@ function escrowRefund(task) {
 const compensation = (task) => total(paymentsFor(task, "refund")) - escrowRefund(task);
 
 /** The escrow's payment into the pot is what its other payments leave of the cost. */
-const escrowToPot = (task) => BigInt(task.cost) + compensation(task) - total(paymentsFor(task, ...FROM_ESCROW));
+const escrowToPot = (task) => BigInt(task.cost) + compensation(task) - total(escrowPayments(task));
 
 const potRow = (task, amount) => ({ ...paymentsFor(task, "jackpot")[0], role: "jackpot", amount });
 
@@ -33,7 +46,7 @@ const paymentRow = ({ account, role, amount }) => ({ account, reason: ui.payment
 
 /** The rows that add up to `totalCost`. */
 function costRows(task) {
-  const payments = [...paymentsFor(task, ...FROM_ESCROW), potRow(task, escrowToPot(task))];
+  const payments = [...escrowPayments(task), potRow(task, escrowToPot(task))];
   return [
     ...payments.map(paymentRow),
     { account: null, reason: "transaction and storage fees", amount: BigInt(task.fees ?? 0) },
@@ -49,7 +62,7 @@ function slashRows(task) {
     amount: -BigInt(amount),
     isSlash: true,
   }));
-  const rewards = task.payments.filter(({ role }) => ![...FROM_ESCROW, ...FROM_BOTH].includes(role));
+  const rewards = task.payments.filter((payment) => !isFromEscrow(task, payment) && !FROM_BOTH.includes(payment.role));
   if (task.cost === null) return [...slashes, ...rewards.map(paymentRow)];
   const toPot = total(paymentsFor(task, "jackpot")) - escrowToPot(task);
   const toTreasury = total(task.slashes) - total(rewards) - toPot - compensation(task);
@@ -89,7 +102,7 @@ export function costPanel(task) {
     "The submitter also paid transaction fees, and perhaps storage fees. This node's index lacks them.";
   return ui.section(
     "Cost",
-    isOver(task) ? "what its submitter paid" : "workers are paid after the challenge window",
+    isOver(task) ? "what its submitter paid" : "so far",
     moneyTable("Parts of the cost", costRows(task), "No payments yet."),
     task.fees === null ? h("p", { class: "dim" }, unknownFees) : null,
   );

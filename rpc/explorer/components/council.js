@@ -38,7 +38,13 @@ export function councilList(council) {
       free ? h("li", { class: "member free", key: "free" }, format.count(free, "vacant seat")) : null,
     ),
     Number(council.leastSupport)
-      ? h("p", { class: "dim" }, "A seat needs a support of ", ui.roundedAmount(council.leastSupport, "up"), ".")
+      ? h(
+          "p",
+          { class: "dim" },
+          "At the next election, a seat needs a support of ",
+          ui.roundedAmount(council.leastSupport, "up"),
+          ".",
+        )
       : null,
     others.length
       ? [

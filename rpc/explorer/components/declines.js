@@ -8,8 +8,8 @@ const SOLVERS_READ = 100;
 
 /** How many solvers have declined a task that none has accepted. `read_declines` of the SDK counts the same way. */
 export function countDeclines(task) {
-  if (!task.excluded?.length || !["pooled", "assigned", "expired"].includes(task.status)) return 0;
-  const solvers = task.excluded.filter((account) => !task.reviewers.includes(account));
+  if (!["pooled", "assigned", "expired"].includes(task.status)) return 0;
+  const solvers = [...new Set([...task.excluded, ...task.passedOver])].filter((one) => !task.reviewers.includes(one));
   // Nobody is fined for ignoring a private task. Any other way to lose a public one has a fine.
   if (task.readers) return Math.max(solvers.length - (task.solver ? task.attempt - 1 : task.attempt), 0);
   return solvers.filter((account) => !task.slashes.some((slash) => slash.account === account)).length;
@@ -20,22 +20,24 @@ export async function loadOtherSolvers(context, task) {
   if (task.status !== "pooled" || !countDeclines(task)) return null;
   const page = await context.call("workers_list", { role: "solver", limit: SOLVERS_READ });
   if (page.next !== null) return null;
-  const barred = new Set([task.submitter, ...task.excluded, ...task.reviewers]);
+  const barred = new Set([task.submitter, ...task.excluded, ...task.passedOver, ...task.reviewers]);
   const fits = (solver) =>
     !barred.has(solver.account) &&
-    solver.capacity > 0 &&
+    solver.presence === "active" &&
     BigInt(solver.price) <= BigInt(task.priceLimit) &&
     solver.rules >= task.rules &&
     (!task.readers || task.readers.accounts.includes(solver.account));
   return page.items.filter(fits).length;
 }
 
-function whoIsLeft(others) {
+function whoIsLeft(task, others) {
   if (others === null) return null;
   if (others > 0) {
     const solvers = format.count(others, "other solver is", "other solvers are");
     return h("p", {}, `${solvers} active within its price limit. A draw also checks bonds, memory and disk.`);
   }
+  if (task.passedOver.some((account) => !task.excluded.includes(account) && !task.reviewers.includes(account)))
+    return h("p", {}, "No other solver could take it, so those that were absent or lacked the data are asked again.");
   return h(
     "p",
     {},
@@ -58,11 +60,11 @@ export function declinesPanel(task, others) {
     h(
       "p",
       {},
-      "The chain does not record why; each solver's log does. Check that solvers can fetch the task's data: the ",
-      "submitter's node must keep running, and if neither that node nor a solver's can be dialled (",
+      "The chain does not record why; each solver's log does. Check that solvers can fetch the task's data: until ",
+      "others store it, the submitter's node must keep running, and if neither that node nor a solver's can be dialled (",
       h("code", {}, "solvent node check"),
       "), they need a common peer that relays. Solvers also decline for lack of memory, disk or funds.",
     ),
-    whoIsLeft(others),
+    whoIsLeft(task, others),
   );
 }

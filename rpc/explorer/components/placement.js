@@ -10,13 +10,9 @@ import * as coverage from "./coverage.js";
 const openingTime = ({ opened, indexedFrom }) =>
   Number(indexedFrom) ? coverage.before(indexedFrom) : ui.time(opened.time);
 
-/** What a placement holds: "data of task 0x…", or "state before segment 3 of task 0x…". */
-export const contentsOf = (placement) => [
-  placement.segment === null
-    ? "data of task "
-    : ["checkpoint before segment ", ui.number(placement.segment), " of task "],
-  ui.task(placement.task),
-];
+/** What a placement holds of its task. */
+export const contentsOf = ({ segment, isModel }) =>
+  segment === null ? "data" : isModel ? "model" : `checkpoint before segment ${segment}`;
 
 export const receiptCount = (placement) => placement.seats.filter((seat) => seat.signed).length;
 
@@ -42,18 +38,18 @@ export const placementBadge = (placement) => ui.enumBadge(PLACEMENT_STATUS, plac
 export const placementColumns = [
   {
     head: "Contents",
-    cell: (placement) =>
-      h(
-        "a",
-        { href: ui.href("placement", placement.placement) },
-        placement.segment === null ? "data" : `checkpoint before segment ${placement.segment}`,
-      ),
+    cell: (placement) => h("a", { href: ui.href("placement", placement.placement) }, contentsOf(placement)),
   },
   { head: "Task", hide: true, cell: (placement) => ui.task(placement.task) },
   { head: "Status", cell: placementBadge },
   { head: "Receipts", cell: committeeSeats },
   { head: "Size", num: true, cell: (placement) => h("span", { class: "num" }, format.bytes(placement.size)) },
-  { head: "Fees", num: true, hide: true, cell: (placement) => ui.roundedAmount(placement.pot) },
+  {
+    head: "Fees",
+    num: true,
+    hide: true,
+    cell: (placement) => ui.roundedAmount(Number(placement.pot) ? placement.pot : null),
+  },
   { head: "Opened", cell: (placement) => openingTime(placement) },
 ];
 
@@ -68,7 +64,7 @@ export function placementTrack(placement) {
     {
       name: "Committee",
       state: placement.status === "drawing" ? "now" : "done",
-      note: placement.status === "drawing" ? "waiting for the beacon" : format.count(placement.seats.length, "holder"),
+      note: placement.status === "drawing" ? "waiting for the beacon" : format.count(placement.seats.length, "node"),
     },
     placement.status === "failed"
       ? { name: "Not available", state: "bad", note: "too few receipts" }
@@ -81,15 +77,27 @@ export function placementTrack(placement) {
               ? receipts
               : null,
         },
-    placement.status === "lost" ? { name: "Lost", state: "bad", note: "too few holders remain" } : null,
-    { name: "Released", state: isOver ? "done" : "todo", note: isOver ? "the task has ended" : "when the task ends" },
+    placement.status === "lost" ? { name: "Lost", state: "bad", note: "too few receipts remain" } : null,
+    {
+      name: "Released",
+      state: isOver ? "done" : "todo",
+      note: isOver || placement.isModel ? null : "by the task's end",
+    },
   ]);
 }
+
+export const isDemandOpen = (demand) => demand.status === "asked" || demand.status === "placing";
 
 export const demandColumns = [
   { head: "Checkpoint before", cell: (demand) => ["segment ", ui.number(demand.segment)] },
   { head: "Task", hide: true, cell: (demand) => ui.task(demand.task) },
-  { head: "Outcome", cell: (demand) => ui.enumBadge(DEMAND_STATUS, demand.status) },
+  {
+    head: "Outcome",
+    cell: (demand) => [
+      ui.enumBadge(DEMAND_STATUS, demand.status),
+      isDemandOpen(demand) ? [" until ", ui.deadline(demand.deadline)] : null,
+    ],
+  },
   {
     head: "Demanded by",
     cell: (demand) => [
@@ -98,7 +106,7 @@ export const demandColumns = [
     ],
   },
   {
-    head: "Holders",
+    head: "Receipts",
     hide: true,
     cell: (demand) =>
       demand.placement

@@ -23,10 +23,19 @@ export function referendumBadge(referendum) {
 /** Explain what a referendum needs to pass. */
 export function thresholdText(referendum) {
   if (!Number(referendum.quorum)) return majorityText(referendum);
-  const [quorum, support] = [referendum.quorum, referendum.support].map((units) =>
-    format.percent(units, referendum.electorate),
+  const quorum = format.percent(referendum.quorum, referendum.electorate);
+  return `${majorityText(referendum)} It also needs a quorum: ${quorum} of all tokens must vote yes, whatever their conviction.`;
+}
+
+/** The tokens that vote yes, compared with the quorum, if there is one. A majority fails without it. */
+function quorumNote({ quorum, support }) {
+  if (!Number(quorum)) return null;
+  const lack = [ui.roundedAmount(support, "down"), " for yes, ", ui.roundedAmount(quorum, "up"), " needed."];
+  return h(
+    "p",
+    { class: "dim small" },
+    BigInt(support) < BigInt(quorum) ? ["Quorum not reached: ", lack] : "Quorum reached.",
   );
-  return `${majorityText(referendum)} At least ${quorum} of all tokens must vote yes; ${support} have.`;
 }
 
 function majorityText(referendum) {
@@ -67,6 +76,7 @@ export function ballotBar(referendum) {
       { class: "ballot-scale", "aria-hidden": "true" },
       h("span", { style: { left: `clamp(0px, calc(${needed}% - 4em), calc(100% - 8em))` } }, `${mark} needed`),
     ),
+    quorumNote(referendum),
   );
 }
 
@@ -126,7 +136,7 @@ function neededAt(threshold, turnout) {
   return threshold === "approve" ? 1 / (1 + root) : root / (1 + root);
 }
 
-/** The approval threshold by turnout. A referendum passes above the line; the dot is its tally. */
+/** The approval threshold by turnout. A referendum has its majority above the line; the dot is its tally. */
 export function quorumChart(referendum) {
   const turnouts = Array.from({ length: 101 }, (_, index) => (index / 100) ** 2);
   const line = turnouts
@@ -160,7 +170,11 @@ export function quorumChart(referendum) {
         { x: (LEFT + WIDTH - RIGHT) / 2, y: HEIGHT - 7, "text-anchor": "middle" },
         "turnout (share of all tokens)",
       ),
-      text("tick label", { x: x(0.98), y: y(0.9), "text-anchor": "end" }, "passes"),
+      text(
+        "tick label",
+        { x: x(0.98), y: y(0.9), "text-anchor": "end" },
+        Number(referendum.quorum) ? "passes if it has its quorum" : "passes",
+      ),
       text("tick label", { x: x(0.98), y: y(0.08), "text-anchor": "end" }, "fails"),
       hasVotes(referendum) ? svg("circle", { class: "tally-point", cx: x(turnout), cy: y(share), r: 6 }) : null,
     ),

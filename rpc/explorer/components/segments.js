@@ -17,11 +17,12 @@ export function stateOf(segment, audited) {
   return audited.has(segment.segment) ? "audit" : "plain";
 }
 
+/** The segments that verifiers owe a verdict on. Those of a sampled audit are secret until then. */
 const auditedNow = (proof) =>
   new Set(
-    proof.audits
-      .filter((audit) => !["passed", "failed", "confirmed", "voided"].includes(audit.status))
-      .flatMap((audit) => audit.segments),
+    proof.phase === "void"
+      ? []
+      : proof.audits.filter((audit) => audit.status === "opened").flatMap((audit) => audit.share),
   );
 
 /** At most `MAX_CELLS` cells. A cell of several segments shows their most severe state. */
@@ -170,21 +171,18 @@ export const segmentTable = (proof) =>
     proof.segments.length > TABLE_ROWS ? h("p", { class: "dim" }, `The first ${TABLE_ROWS} are listed.`) : null,
   );
 
+function auditedSegments({ status, segments, share, secretOpened }) {
+  if (segments.length || share.length) return ui.numberList(segments.length ? segments : share);
+  return h("span", { class: "dim" }, secretOpened || status === "replaced" ? "none" : "hidden until revealed");
+}
+
+/** Whether an audit waits for its verifier. In the other statuses, its `deadline` is not the verifier's. */
+export const isOwed = (audit) => ["drawn", "opened", "called", "failed"].includes(audit.status);
+
 export const auditColumns = [
   { head: "Verifier", cell: (audit) => ui.account(audit.verifier, { copy: true }) },
   { head: "Status", cell: (audit) => ui.enumBadge(AUDIT_STATUS, audit.status) },
-  {
-    head: "Segments replayed",
-    cell: (audit) =>
-      audit.segments.length
-        ? h(
-            "span",
-            { class: "numbers" },
-            audit.segments.slice(0, 40).join(", "),
-            audit.segments.length > 40 ? " …" : "",
-          )
-        : h("span", { class: "dim" }, audit.secretOpened ? "none" : "hidden until revealed"),
-  },
+  { head: "Segments", cell: auditedSegments },
   {
     head: "Mismatches",
     cell: (audit) =>
@@ -197,11 +195,15 @@ export const auditColumns = [
     num: true,
     hide: true,
     cell: (audit) =>
-      h("span", { class: "num", title: format.grouped(audit.gas ?? 0) }, audit.gas ? format.compact(audit.gas) : "–"),
+      h(
+        "span",
+        { class: "num", title: format.grouped(audit.gas ?? 0) },
+        Number(audit.gas) ? format.compact(audit.gas) : "–",
+      ),
   },
   {
     head: "Deadline",
     hide: true,
-    cell: (audit) => (Number(audit.deadline) ? ui.deadline(audit.deadline) : h("span", { class: "dim" }, "–")),
+    cell: (audit) => (isOwed(audit) ? ui.deadline(audit.deadline) : h("span", { class: "dim" }, "–")),
   },
 ];

@@ -5,6 +5,7 @@ import * as ui from "./common.js";
 import { submissionTime } from "./tables.js";
 import { formatRelativeError } from "./segment_errors.js";
 import { countDeclines } from "./declines.js";
+import { auditProgress, isSearching } from "./waiting.js";
 import { progressTrack } from "./progress_track.js";
 import { ENDED_WITHOUT_RESULT, PROFILE_STATUS, isEvaluation } from "../lib/labels.js";
 
@@ -25,17 +26,25 @@ export function currentStage({ status, proof, step, attempt, profile }) {
 /** When the last event of a kind was. */
 const timeOf = (entries, kind) => entries?.findLast((entry) => entry.kind === kind)?.time;
 
+function auditNote(task) {
+  if (task.model?.status === "awaited") return "waiting for the model";
+  return [auditProgress(task), isSearching(task) ? ", waiting for a verifier" : null];
+}
+
 function stageNotes(task, entries, data) {
   const { proof, status, solver, profile } = task;
-  const isPlacing = ["drawing", "placing"].includes(data?.status);
+  const isPlacing = ["drawing", "placing", "lost"].includes(data?.status);
   const requirement = task.rules > 1 ? ` that supports runtime version ${task.rules}` : "";
   const wantedSolver = `${countDeclines(task) ? "another" : "a"} solver${requirement}`;
+  // No solver is drawn while there are too few verifiers.
   const waiting =
-    status !== "pooled" ? null : isPlacing ? "waiting for data availability" : `waiting for ${wantedSolver}`;
+    status !== "pooled"
+      ? null
+      : isPlacing
+        ? "waiting for data availability"
+        : `waiting for ${wantedSolver}, or for verifiers`;
   const attempt = task.attempt > 1 ? `, attempt ${task.attempt}` : null;
   const isCurrent = proof && proof.attempt === task.attempt;
-  const passed = (proof?.audits ?? []).filter((audit) => audit.status === "passed").length;
-  const wanted = Number(task.spec.verifiers);
   return {
     [SUBMITTED]: submissionTime(task),
     [CALIBRATION]:
@@ -49,7 +58,7 @@ function stageNotes(task, entries, data) {
     [SOLVER]: solver ? [ui.account(solver), status === "assigned" ? " must accept" : null, attempt] : waiting,
     [TRAINING]: status === "training" ? format.percent(task.step, task.steps, 0) : null,
     [PROOF]: isCurrent ? format.count(proof.segments.length, "checkpoint") : null,
-    [AUDITS]: isCurrent ? `${passed} of ${wanted} passed` : null,
+    [AUDITS]: isCurrent ? auditNote(task) : null,
     [WINDOW]:
       status === "settled"
         ? "not refuted"
@@ -73,11 +82,10 @@ export function lifecycleTrack(task, entries, data) {
   const applicable = (list) =>
     list.filter((stage) => stage.name !== STAGES[CALIBRATION] || task.spec.mode === "tolerant");
   const openDispute = task.disputes.find((dispute) => dispute.status === "open");
-  if (task.status === "disputed")
-    Object.assign(stages[current], {
-      state: "bad",
-      note: openDispute ? ["dispute ", ui.dispute(openDispute.dispute)] : "disputed",
-    });
+  // A demand has the status `disputed` too, though it accuses nobody.
+  if (openDispute)
+    Object.assign(stages[current], { state: "bad", note: ["dispute ", ui.dispute(openDispute.dispute)] });
+  else if (task.proof?.doomed) Object.assign(stages[current], { state: "bad", note: "the proof will be void" });
   if (isEnded)
     return progressTrack("Task lifecycle", [
       ...applicable(stages.slice(0, current)),

@@ -61,6 +61,7 @@ const MINOR = new Set([
   "receipt_signed",
   "committee_drawn",
   "placement_released",
+  "placement_ended",
   "commitment_made",
   "commitment_ended",
 ]);

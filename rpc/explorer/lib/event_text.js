@@ -7,9 +7,6 @@ import * as ui from "../components/common.js";
 import { formatRelativeError } from "../components/segment_errors.js";
 import { renderRecord } from "../components/value.js";
 
-const numberList = (numbers = []) =>
-  h("span", { class: "numbers" }, numbers.slice(0, 24).join(", "), numbers.length > 24 ? " …" : "");
-
 /** "//Alice", "//Alice and //Bob", "//Alice, //Bob and //Charlie". */
 const accountLinks = (accounts = []) =>
   accounts.map((account, index) => [
@@ -33,16 +30,17 @@ const FIELD_RENDERERS = {
   placement: (name) => h("a", { href: ui.href("placement", name) }, "the blobs"),
   candidates: (number) => `${format.count(number, "ask")} within the price limit`,
   tensors: (number) => format.count(number, "tensor"),
-  blobs: (number) => format.count(number, "blob"),
-  holders: (number) => format.count(number, "holder"),
   chosen: (number) => format.count(number, "allowlisted worker"),
   group: (name) => (name ? [" of the group ", h("strong", {}, name)] : null),
   share: formatRelativeError,
-  segments: (numbers) => [numbers?.length === 1 ? "segment " : "segments ", numberList(numbers)],
+  segments: (numbers) => [numbers?.length === 1 ? "segment " : "segments ", ui.numberList(numbers)],
   failed: (numbers) => h("strong", {}, FIELD_RENDERERS.segments(numbers)),
   until: (deadline) =>
     Number(deadline) ? h("span", { class: "dim" }, " Deadline: block ", ui.number(Number(deadline)), ".") : null,
   because: (reason) => (reason ? h("span", { class: "dim" }, ` (${format.words(reason)})`) : null),
+  fined: (penalty) => (Number(penalty) ? ", and was fined" : null),
+  pot: (units) => (Number(units) ? [", and reserved ", ui.amount(units), " for that"] : null),
+  checkpoint: (segment, { isModel }) => (isModel ? "model" : ["checkpoint before segment ", ui.number(segment)]),
   attempt: (number) => (number > 1 ? `, attempt ${number}` : null),
 };
 
@@ -69,8 +67,8 @@ const SENTENCES = {
   pooled: "Waiting for a solver{attempt:attempt}{because:reason}.{until:deadline}",
   assigned: "{who:solver} was drawn as solver ({candidates:candidates}).{until:deadline}",
   accepted: "{who:solver} accepted the task and started it.{until:deadline}",
-  acceptance_missed: "{who:solver} missed the deadline to accept and was fined.",
-  training_missed: "{who:solver} posted no proof in time, and was fined.",
+  acceptance_missed: "{who:solver} missed the deadline to accept{fined:penalty}.",
+  training_missed: "{who:solver} posted no proof in time{fined:penalty}.",
   solver_silent: "{who:solver} fell silent while it trained. It lost the task, and was fined.",
   settled: "The task settled.",
   failed: "The task failed: {words:reason}.",
@@ -81,13 +79,12 @@ const SENTENCES = {
   verifier_drawn:
     "{who:verifier} was drawn as verifier ({candidates:candidates}), and stakes {amount:lock}.{until:deadline}",
   audit_accepted: "{who:verifier} accepted the audit and committed to a secret.",
-  audit_opened:
-    "The beacon for {who:verifier} is known. Together with the secret, it selects the segments to audit.{until:deadline}",
-  verdict: "{who:verifier} passed the proof: every replayed checkpoint matches bit for bit.",
-  verdict_against: "{who:verifier} replayed {segments:segments} and found a mismatch in {failed:failed}.",
+  audit_opened: "The audit by {who:verifier} began.{until:deadline}",
+  verdict: "{who:verifier} passed {segments:segments}: every replayed checkpoint matches bit for bit.",
+  verdict_against: "{who:verifier} found a mismatch in {failed:failed}.",
   verdict_near: "{who:verifier} replayed {segments:segments}: every error is within the tolerance.",
   verdict_far: "{who:verifier} replayed {segments:segments}: the error exceeds the tolerance in {failed:failed}.",
-  verifier_replaced: "{who:verifier} was replaced ({words:reason}) and fined.",
+  verifier_replaced: "{who:verifier} was replaced ({words:reason}){fined:penalty}.",
   search_ended: "No more verifiers were found: {number:passed} of {number:wanted} passed the proof.",
   window: "The challenge window is open: anyone can commit to a challenge of the proof.{until:end}",
   hearing: "The challenge window has closed. Challenges to reveal: {number:commitments}.",
@@ -95,8 +92,8 @@ const SENTENCES = {
   dispute_claimed: "{who:challenger} challenged segment {number:segment}.",
   dispute_closed: "The challenge of segment {number:segment} by {who:challenger} is closed.",
   proof_voided: "The proof is void, and {who:solver} was slashed.",
-  proof_dropped: "The proof is void. {who:solver} was not slashed.",
-  verifier_refuted: "The reports of {who:verifier} were refuted, and it was slashed.",
+  proof_dropped: "The proof is void. {who:solver} did not forfeit its stake.",
+  verifier_refuted: "{who:verifier} failed to defend its audit, and was slashed.",
 
   segment_reported:
     "{who:verifier} replayed segment {number:segment}: relative error {share:distance}, tolerance {share:threshold}.",
@@ -122,14 +119,14 @@ const SENTENCES = {
     "{people:winners} found the forced error of {who:verifier} and received {amount:share}{each:winners} from the pot.",
   witness_refuted: "{who:verifier} was slashed: {words:reason}.",
 
-  placement_opened:
-    "{who:payer} reserved {amount:pot} to store {blobs:items} ({bytes:size}). A committee will be drawn for {placement:placement}.",
-  committee_drawn: "The committee was drawn: {people:committee}.{until:deadline}",
+  placement_opened: "{who:payer} asked the network to store {placement:placement} ({bytes:size}){pot:pot}.",
+  committee_drawn: "Asked to store {placement:placement}: {people:committee}.{until:deadline}",
   receipt_signed: "{who:holder} signed a receipt for {placement:placement}.",
-  placed: "Enough holders have signed: {placement:placement} are available.",
+  placed: "Enough receipts are signed: {placement:placement} are available.",
   placement_failed: "The placement failed with too few receipts: {number:receipts}.",
   placement_lost: "The placement was lost. Too few receipts remain valid: {number:receipts}.",
-  placement_released: "The placement was released. Paid to holders: {amount:paid}. Refunded: {amount:returned}.",
+  placement_released: "The placement was released. Paid for storage: {amount:paid}. Refunded: {amount:returned}.",
+  placement_ended: "The placement was released.",
   chunk_challenged: "{who:challenger} challenged {who:holder} to post chunk {number:chunk}.{until:deadline}",
   chunk_posted: "{who:holder} posted chunk {number:chunk} and received {amount:bond}.",
   chunk_refused:
@@ -137,13 +134,11 @@ const SENTENCES = {
   holder_registered: "{who:account} registered as a holder, with a bond of {amount:bond}.",
   holder_left: "{who:account} is no longer a holder.",
 
-  state_demanded: "{who:demander} demanded the checkpoint before segment {number:segment}.{until:deadline}",
-  state_delivered: "The checkpoint before segment {number:segment} is now available from holders.",
-  state_withheld:
-    "{who:solver} withheld the checkpoint before segment {number:segment}, which {who:demander} had demanded.",
-  verifier_withheld: "{who:verifier} did not deliver the demanded checkpoint before segment {number:segment}.",
-  state_rejected:
-    "{who:reader} proved that {who:solver} delivered the wrong data for the checkpoint before segment {number:segment}.",
+  state_demanded: "{who:demander} demanded the {checkpoint:segment}.{until:deadline}",
+  state_delivered: "The {checkpoint:segment} is now stored with holders or validators.",
+  state_withheld: "{who:solver} withheld the {checkpoint:segment}, which it owed {who:demander}.",
+  verifier_withheld: "{who:verifier} did not deliver the demanded {checkpoint:segment}.",
+  state_rejected: "{who:reader} proved that {who:solver} delivered the wrong data for the {checkpoint:segment}.",
 
   commitment_made: "{who:challenger} committed to a hidden challenge, with a bond of {amount:bond}.",
   commitment_ended: "The commitment of {who:challenger} was {words:how}.",
@@ -160,6 +155,8 @@ const VARIANTS = {
   verdict: ({ failed }) => failed?.length && "verdict_against",
   verdict_near: ({ failed }) => failed?.length && "verdict_far",
   proof_voided: ({ slashed }) => !Number(slashed) && "proof_dropped",
+  // A model's placement has no funds of its own, since the escrow pays for it.
+  placement_released: ({ paid, returned }) => !Number(paid) && !Number(returned) && "placement_ended",
   task_profiled: ({ fit }) => !fit && "task_unfit",
   segment_reported: ({ passed }) => !passed && "segment_accused",
   witness_exposed: ({ forced }) => forced && "witness_forced",
@@ -176,10 +173,10 @@ export function eventKind(entry) {
 }
 
 /** Fill in a sentence's fields. The split yields repeating triples of text, renderer and field. */
-function fillTemplate(sentence, fields) {
+function fillTemplate(sentence, entry) {
   const parts = sentence.split(/\{(\w+):(\w+)\}/);
   return parts.map((part, index) =>
-    index % 3 === 0 ? part : index % 3 === 1 ? FIELD_RENDERERS[part](fields[parts[index + 1]]) : null,
+    index % 3 === 0 ? part : index % 3 === 1 ? FIELD_RENDERERS[part](entry.fields?.[parts[index + 1]], entry) : null,
   );
 }
 
@@ -187,7 +184,7 @@ function fillTemplate(sentence, fields) {
 export function describeEvent(entry) {
   const sentence = SENTENCES[eventKind(entry)];
   try {
-    if (sentence) return fillTemplate(sentence, entry.fields ?? {});
+    if (sentence) return fillTemplate(sentence, entry);
   } catch {
     // Fields that this page does not expect: fall through to the record itself.
   }

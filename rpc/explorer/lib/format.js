@@ -123,6 +123,16 @@ export const percent = (parts, whole, digits = 1) => {
 export const count = (number, singular, plural = `${singular}s`) =>
   `${grouped(number)} ${Number(number) === 1 ? singular : plural}`;
 
+/** Ascending integers with their runs shortened: [0, 1, 2, 3, 7, 8] -> ["0–3", "7", "8"]. */
+export function ranges(numbers) {
+  const runs = [];
+  for (const number of numbers) {
+    if (runs.at(-1)?.at(-1) === number - 1) runs.at(-1).push(number);
+    else runs.push([number]);
+  }
+  return runs.flatMap((run) => (run.length > 2 ? `${run[0]}–${run.at(-1)}` : run.map(String)));
+}
+
 const SHORT_TIME_UNITS = [
   [60, 1, "s"],
   [3600, 60, "min"],

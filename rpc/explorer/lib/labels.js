@@ -49,13 +49,13 @@ export const PAYMENT_STATUS = {
 /** The labels of a proof's segments, by verification mode. */
 export const MODE = {
   exact: {
-    plain: "not replayed",
+    plain: "not audited",
     audit: "being replayed",
     passed: "replayed, matches",
     failed: "replayed, mismatch",
   },
   tolerant: {
-    plain: "not replayed",
+    plain: "not audited",
     audit: "being replayed",
     passed: "replayed, within tolerance",
     failed: "replayed, above tolerance",
@@ -73,6 +73,7 @@ export const PAYMENT_ROLE = {
   challenger: "for refuting a solver",
   whistleblower: "for refuting a verifier",
   audit_repaid: "for an audit of a void proof",
+  storage: "for keeping the model",
 };
 
 /** The statuses of a verifier's noise calibration. */
@@ -181,6 +182,7 @@ export const EXCLUSION = {
   window: "a shorter challenge window",
   speed: "a lower speed",
   private: "no private tasks",
+  tolerant: "no tolerant tasks",
   bond: "too small a bond",
   stake_limit: "a lower stake limit",
   changed: "a changed offer",
@@ -211,10 +213,13 @@ export const PLACEMENT_STATUS = {
   released: ["plain"],
 };
 
+/** The statuses of a proof's model. */
+export const MODEL_STATUS = { awaited: ["live"], kept: ["good"], released: ["plain"], withheld: ["bad"] };
+
 /** The statuses of a checkpoint demand, which the node derives. */
 export const DEMAND_STATUS = {
-  asked: ["live", "waiting for the solver"],
-  placing: ["live", "holders are fetching it"],
+  asked: ["live", "unanswered"],
+  placing: ["live", "being fetched"],
   delivered: ["good"],
   withheld: ["bad"],
   void: ["plain", "proof void"],

@@ -29,7 +29,7 @@ async function load(context, id) {
 /** Labels for the reasons of holds. */
 const REASONS = {
   task: "escrow",
-  place: "storage fees for holders",
+  place: "storage fees",
   chunk: "bond of a chunk challenge",
   commit: "bond of a challenge commitment",
   dispute: "bond of a challenge",

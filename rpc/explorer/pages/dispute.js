@@ -5,8 +5,10 @@ import * as format from "../lib/format.js";
 import * as ui from "../components/common.js";
 import { disputeBadge, notFound } from "../components/tables.js";
 import { bisectionDiagram, bisectionBreadcrumbs } from "../components/bisection.js";
+import { onRecheck } from "../components/presence.js";
 import { leafPanel } from "../components/dispute_leaf.js";
 import { nameOf } from "../lib/known_accounts.js";
+import { absenceNote, loadAbsence } from "../components/waiting.js";
 import { chevron } from "../components/frame.js";
 import { CLAIM_KIND, PARTY, PHASE, REASON } from "../lib/labels.js";
 
@@ -65,10 +67,15 @@ function outcomeText(dispute) {
 
 function clocks(dispute) {
   if (dispute.status !== "open") return null;
-  const clock = (name) => [ui.number(dispute.clocks[name]), h("span", { class: "dim" }, " blocks left")];
+  const { milliseconds } = ui.finalityClock;
+  const clock = ([party, name]) => [
+    `${name}'s clock`,
+    milliseconds ? format.durationInWords(milliseconds * Number(dispute.clocks[party])) : "–",
+    `${format.count(dispute.clocks[party], "block")} at the last move`,
+  ];
   return ui.metrics([
-    ["Next move", format.words(dispute.waitsFor ?? "–")],
-    ...Object.entries(PARTY).map(([party, name]) => [`${name}'s clock`, clock(party)]),
+    ["Next move", format.words(dispute.waitsFor ?? "–"), absenceNote(dispute.absence)],
+    ...Object.entries(PARTY).map(clock),
     ["Deadline", ui.deadline(dispute.deadline)],
   ]);
 }
@@ -344,15 +351,20 @@ function partialView({ message, data }) {
   ];
 }
 
+async function load(context, id) {
+  const dispute = /^#?\d{1,15}$/.test(id) ? await context.call("disputes_get", [Number(id.replace("#", ""))]) : null;
+  return dispute?.waitsFor ? { ...dispute, absence: await loadAbsence(context, dispute[dispute.waitsFor]) } : dispute;
+}
+
 export const disputePage = {
   name: "dispute",
   indexedFeature: "The dispute page",
   title: (dispute) => `Dispute ${dispute.dispute}`,
   notFound: (id) => notFound("Dispute", id),
-  load: async (context, id) =>
-    /^#?\d{1,15}$/.test(id) ? context.call("disputes_get", [Number(id.replace("#", ""))]) : null,
+  load,
   watch: (context, id) => {
     context.subscribe("disputes_subscribe", [Number(id.replace("#", ""))], () => context.reload());
+    onRecheck(context, () => context.data?.status === "open" && context.reload());
     context.onBlock(
       (summary) =>
         summary === null &&

@@ -51,7 +51,7 @@ export const disputesPage = {
       demands.items.length
         ? ui.section(
             "Checkpoint demands",
-            "on-chain requests that a solver make a checkpoint available",
+            "on-chain requests to make a checkpoint available",
             ui.table("Checkpoint demands", demandColumns, demands.items, {
               key: (demand) => `${demand.task}${demand.segment}${demand.opened.block}`,
             }),

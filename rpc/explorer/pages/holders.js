@@ -57,18 +57,18 @@ const termMetrics = (terms) =>
       [ui.number(terms.receipts), h("span", { class: "dim" }, ` of ${terms.committee}`)],
       "needed for availability",
     ],
-    ["Storage fee", ui.amount(terms.price), "per holder and MiB, paid when the task ends"],
+    ["Storage fee", ui.amount(terms.price), "per holder and MiB"],
     ["Stake", ui.amount(terms.lock), "per committee seat"],
   ]);
 
 const noCommitteesNotice = () =>
   ui.notice(
     "plain",
-    "This network has no data-availability committees",
+    "This network uses no holders",
     h(
       "p",
       {},
-      "Solvers and submitters serve their own blobs. On networks that require receipts, a committee of full nodes stores each task's data and any checkpoint that is demanded on chain.",
+      "Its validators store what is placed instead. Holders are full nodes that do this for a fee, on networks that require their receipts.",
     ),
   );
 
@@ -110,7 +110,7 @@ export const holdersPage = {
 };
 
 const seatColumns = [
-  { head: "Holder", cell: (seat) => ui.account(seat.holder, { copy: true }) },
+  { head: "Account", cell: (seat) => ui.account(seat.holder, { copy: true }) },
   { head: "Receipt", cell: (seat) => (seat.signed ? ui.badge("signed", "good") : ui.badge("waiting", "live")) },
 ];
 
@@ -130,33 +130,31 @@ const challengeColumns = [
   { head: "Deadline", cell: (challenge) => ui.deadline(challenge.deadline) },
 ];
 
+function placementSummary(placement) {
+  const signers = receiptCount(placement);
+  const verb = placement.status === "released" ? "stored" : signers > 1 ? "store" : "stores";
+  return h(
+    "p",
+    { class: "lede" },
+    `${signers ? format.count(signers, "node") : "No node"} ${verb} the ${contentsOf(placement)} of task `,
+    ui.task(placement.task),
+    ".",
+    Number(placement.room) ? ` Each receipt also reserves ${format.bytes(placement.room)} for the model.` : null,
+  );
+}
+
 function placementView(placement) {
   return [
     ui.heading(
       "Placement",
-      placement.segment === null ? "Task data" : `Checkpoint before segment ${placement.segment}`,
+      placement.segment === null
+        ? "Task data"
+        : placement.isModel
+          ? "Model"
+          : `Checkpoint before segment ${placement.segment}`,
       placementBadge(placement),
     ),
-    h(
-      "p",
-      { class: "lede" },
-      receiptCount(placement)
-        ? [
-            format.count(receiptCount(placement), "holder"),
-            placement.status === "released"
-              ? " stored the "
-              : receiptCount(placement) === 1
-                ? " stores the "
-                : " store the ",
-          ]
-        : "No holder stores the ",
-      contentsOf(placement),
-      placement.status === "released"
-        ? " until the task ended."
-        : receiptCount(placement)
-          ? " for solvers, verifiers and whistleblowers."
-          : " yet.",
-    ),
+    placementSummary(placement),
     ui.section("Progress", null, placementTrack(placement)),
     h(
       "div",
@@ -166,10 +164,10 @@ function placementView(placement) {
         {},
         ui.section(
           "Committee",
-          placement.pay ? ["each is paid ", ui.amount(placement.pay)] : null,
+          Number(placement.pay) ? ["each is paid ", ui.amount(placement.pay)] : null,
           ui.table("Committee", seatColumns, placement.seats, {
             key: (seat) => seat.holder,
-            empty: "No holder has been drawn yet.",
+            empty: placement.status === "drawing" ? "No holder has been drawn yet." : "Nobody has signed.",
           }),
         ),
         placement.challenges.length
@@ -178,7 +176,9 @@ function placementView(placement) {
         ui.section(
           "Blobs",
           [format.count(placement.blobs, "blob"), " · ", format.bytes(placement.size)],
-          ui.table("Blobs", blobColumns, placement.contents.slice(0, 200), { empty: "Released when the task ended." }),
+          ui.table("Blobs", blobColumns, placement.contents.slice(0, 200), {
+            empty: placement.blobs ? "Released." : "None: URLs serve all of the data.",
+          }),
         ),
       ),
       h(
@@ -187,7 +187,10 @@ function placementView(placement) {
         ui.section(
           "Timeline",
           format.count(placement.events.length, "event") + coverage.since(placement.indexedFrom),
-          timelineFrom(placement.events, placement.indexedFrom),
+          timelineFrom(
+            placement.events.map((event) => ({ ...event, isModel: placement.isModel })),
+            placement.indexedFrom,
+          ),
         ),
       ),
     ),

@@ -14,7 +14,7 @@ const columns = [
   {
     head: "Replayed",
     hide: true,
-    cell: (witness) => h("span", { class: "numbers" }, witness.segments.slice(0, 24).join(", ")),
+    cell: (witness) => ui.numberList(witness.segments),
   },
   { head: "Jackpot", num: true, cell: (witness) => ui.roundedAmount(witness.jackpot) },
   { head: "Challenges", num: true, cell: (witness) => ui.number(witness.commitments) },

@@ -16,6 +16,8 @@ import { addScores, scorePanel } from "../components/score.js";
 import { lifecycleTrack } from "../components/task_lifecycle.js";
 import { declinesPanel, loadOtherSolvers } from "../components/declines.js";
 import { onRecheck, silencePanel } from "../components/presence.js";
+import { listDuties, loadAbsences, waitingPanel } from "../components/waiting.js";
+import { modelPanel } from "../components/model.js";
 import { lineagePanel } from "../components/lineage.js";
 import { timelineFrom } from "../components/timeline.js";
 import { mergeGraphPanel } from "../components/merge_graph.js";
@@ -45,7 +47,7 @@ async function loadTimeline(context, id) {
   return entries;
 }
 
-/** The placement of a task's data; null if there is none, or if it ended before the node's history begins. */
+/** A placement of a task's data or model; null if there is none, or if it ended before the node's history begins. */
 async function loadPlacement(context, id) {
   try {
     return await context.callIndexed("blobs_placement", [id]);
@@ -56,7 +58,7 @@ async function loadPlacement(context, id) {
 }
 
 async function load(context, id) {
-  const [task, heartbeats, entries, data, demands] = await Promise.all([
+  const [task, heartbeats, events, data, demandPage] = await Promise.all([
     context.call("tasks_get", [id]),
     context.callIndexed("tasks_progress", [id]),
     loadTimeline(context, id),
@@ -64,19 +66,27 @@ async function load(context, id) {
     context.callIndexed("disputes_demands", { task: id, limit: 100 }),
   ]);
   if (task === null) return null;
+  const demands = demandPage?.items ?? [];
   await addScores(context, [task]);
   const points = isEvaluation(task) ? null : await completeCurve(context.state, task, heartbeats);
   const reports = task.spec.mode === "tolerant" ? await context.call("proofs_reports", [id]) : [];
   const origins = task.brought && !task.lineage.length ? await context.call("tasks_origins", [id]) : [];
   const otherSolvers = await loadOtherSolvers(context, task);
-  return { task, points, entries, data, demands: demands?.items ?? [], reports, origins, otherSolvers };
+  const keeping = task.model?.status === "kept" ? await loadPlacement(context, task.model.placement) : null;
+  const duties = await loadAbsences(context, listDuties(task, demands));
+  const entries =
+    events?.map((event) => ({ ...event, isModel: Number(event.fields.segment) === task.segments })) ?? null;
+  return { task, points, entries, data, keeping, demands, duties, reports, origins, otherSolvers };
 }
+
+/** Whether a task's page will stay as it is. */
+const isFinal = (task) => isOver(task) && task.model?.status !== "kept";
 
 function watch(context, id) {
   context.subscribe("tasks_subscribeTimeline", [id], () => context.reload());
-  onRecheck(context, () => context.data && !isOver(context.data.task) && context.reload());
+  onRecheck(context, () => context.data && !isFinal(context.data.task) && context.reload());
   context.onBlock((summary) => {
-    if (context.chainHead.rpc.state !== "live" && !(context.data && isOver(context.data.task)) && summary === null)
+    if (context.chainHead.rpc.state !== "live" && !(context.data && isFinal(context.data.task)) && summary === null)
       context.reload();
   });
 }
@@ -115,6 +125,13 @@ function taskMetrics(task, origins) {
   ]);
 }
 
+function proofPhase({ proof, model }) {
+  if (proof.doomed) return "will be void";
+  return model?.status === "awaited"
+    ? "waiting for the model"
+    : (BOARD_PHASE[proof.phase] ?? format.words(proof.phase));
+}
+
 function proofPanel(task) {
   if (!task.proof && task.result)
     return ui.section(
@@ -140,7 +157,7 @@ function proofPanel(task) {
     h(
       "span",
       {},
-      BOARD_PHASE[proof.phase] ?? format.words(proof.phase),
+      proofPhase(task),
       Number(proof.windowEnd) && proof.phase === "window" ? [" until ", ui.deadline(proof.windowEnd)] : null,
     ),
     segmentBar(proof, task.spec.mode),
@@ -272,12 +289,12 @@ const demandPanel = (demands) =>
   demands.length
     ? ui.section(
         "Checkpoint demands",
-        "on-chain requests that the solver make a checkpoint available",
+        "on-chain requests to make a checkpoint available",
         ui.table(
           "Checkpoint demands",
           demandColumns.filter((column) => column.head !== "Task"),
           demands,
-          { key: (demand) => String(demand.segment) },
+          { key: (demand) => `${demand.segment} ${demand.opened.block}` },
         ),
       )
     : null;
@@ -310,7 +327,7 @@ function resultPanel(task, points, origins, context) {
   );
 }
 
-function view({ task, points, entries, data, demands, reports, origins, otherSolvers }, context) {
+function view({ task, points, entries, data, keeping, demands, duties, reports, origins, otherSolvers }, context) {
   return [
     ui.heading(
       isEvaluation(task) ? "Evaluation" : "Task",
@@ -327,6 +344,8 @@ function view({ task, points, entries, data, demands, reports, origins, otherSol
         {},
         silencePanel(task),
         declinesPanel(task, otherSolvers),
+        waitingPanel(task, duties),
+        modelPanel(task, keeping),
         resultPanel(task, points, origins, context),
         isWaiting(task) ? dataPanel(data) : null,
         assurancePanel(task),

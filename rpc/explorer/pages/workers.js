@@ -216,7 +216,7 @@ const receiptColumns = [
     head: "Fee",
     num: true,
     cell: (receipt) =>
-      receipt.placement.pay ? ui.roundedAmount(receipt.placement.pay) : h("span", { class: "dim" }, "–"),
+      Number(receipt.placement.pay) ? ui.roundedAmount(receipt.placement.pay) : h("span", { class: "dim" }, "–"),
   },
 ];
 
