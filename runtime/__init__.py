@@ -50,8 +50,9 @@ Units
 The other modules
 -----------------
 
-- Running a block: `registry` lists the pallets, `validity` admits an extrinsic, `duties` lets required calls go without
-  a free balance, and `weights` prices calls. `errors` says what each kind of failure leads to.
+- Running a block: `registry` lists the pallets, `validity` admits an extrinsic, `salt` keeps equal calls apart,
+  `duties` lets required calls go without a free balance, and `weights` prices calls. `errors` says what each kind of
+  failure leads to.
 - Storage: `codec` encodes records, `state` stores them, `merkle` and `merkle_range` prove them, and `sweeps` migrates
   large maps.
 - Parameters: `parameters`, `market_parameters` (stakes, fines and deadlines), `blob_parameters`,

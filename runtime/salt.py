@@ -32,7 +32,8 @@ class Salted(Record):
 
 def add_salt(call: Call, salt: bytes) -> Call:
     """Return the envelope to sign in place of a call."""
-    return Call(*ENVELOPE, encode(Salted(salt, call)))
+    pallet, name = ENVELOPE
+    return Call(pallet=pallet, name=name, arguments=encode(Salted(salt=salt, call=call)))
 
 
 def is_salted(call: Call) -> bool:

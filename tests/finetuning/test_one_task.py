@@ -216,7 +216,8 @@ def test_one_task_deters_as_much_as_its_parts_would(notebook: Notebook, tmp_path
         return is_as_good(*quotes)
 
     with mock.patch.object(division, "_is_as_good", compare):
-        solvent.train(make(tmp_path, **EVERY_TWO), **notebook.terms)
+        sampled = replace(notebook.terms["request"], assurance="sampled")
+        solvent.train(make(tmp_path, **EVERY_TWO), **notebook.terms | {"request": sampled})
     (task_id,) = notebook.tasks
     (by_default, of_parts), (with_value, _) = compared
     assert 0 < by_default < of_parts <= with_value

@@ -22,11 +22,11 @@ FULL = TaskTerms(fee=100 * TOKEN, audits=1, full_audit=True)
 
 
 @contextmanager
-def open_market(preset: str = "dev") -> Iterator[PalletMarket]:
+def open_market(preset: str = "dev", version: int = system.RULES_VERSION) -> Iterator[PalletMarket]:
     """Yield a market without holders, whose solver and verifier have the default bonds."""
     funds = dict.fromkeys((SUBMITTER, SOLVER, VERIFIER), 20_000 * TOKEN)
     parameters = {"blobs": {"receipts": 0}, "market": {"forced_rarity": 10**9}}
-    with PalletMarket(Rules.of(system.RULES_VERSION), preset, funds, parameters=parameters) as market:
+    with PalletMarket(Rules.of(version), preset, funds, parameters=parameters) as market:
         market.price = 1
         market.solver(SOLVER, bond=DEFAULT_BONDS[workers.SOLVER])
         market.verifier(VERIFIER, bond=DEFAULT_BONDS[workers.VERIFIER])
@@ -72,7 +72,7 @@ def test_the_first_false_segment_is_refuted_without_a_checkpoint_of_the_solver(
         market.set_conduct(SOLVER, false_segments=false_segments)
         task_id = market.submit(SUBMITTER, FULL)
         market.run_to_status(task_id, "disputed")
-        market.run(lambda: any(disputes.GAMES.keys(market.state)))
+        market.run(lambda: bool(list(disputes.GAMES.keys(market.state))))
         assert proofs.AUDITS.get(market.state, task_id).audits[0].failed == false_segments[:1]
 
         task = market.run_to_status(task_id, "pooled")
@@ -118,15 +118,15 @@ def test_a_verifier_gets_the_time_and_needs_the_disk_of_its_share(verifiers: int
 
 @pytest.mark.parametrize("segments", [10, 100])
 def test_default_bonds_cover_a_private_task_whose_sampled_audit_bonds_of_a_thousand_did(segments: int) -> None:
-    with open_market("mainnet") as market:
-        terms = TaskTerms(fee=300 * TOKEN if segments == 10 else 480 * TOKEN, segments=segments, training_blocks=500)
-        task_ids = [market.submit(SUBMITTER, one) for one in (terms, terms._replace(full_audit=True, audits=1, salt=1))]
-        market.step()
-        sampled, full = map(market.task, task_ids)
+    def find_locks(terms: TaskTerms, version: int) -> dict[str, int]:
+        with open_market("mainnet", version) as market:
+            task_id = market.submit(SUBMITTER, terms)
+            market.step()
+            task = market.task(task_id)
+            return {role: tasks.reservation_of(market.state, task, role).total for role in workers.ROLES}
 
-        def lock(task: tasks.Task, role: str) -> int:
-            return tasks.reservation_of(market.state, task, role).total
-
-        assert 950 * TOKEN < max(lock(sampled, role) for role in workers.ROLES) <= 1_000 * TOKEN
-        assert lock(full, workers.SOLVER) <= DEFAULT_BONDS[workers.SOLVER]
-        assert 2 * lock(full, workers.VERIFIER) <= DEFAULT_BONDS[workers.VERIFIER]
+    terms = TaskTerms(fee=280 * TOKEN if segments == 10 else 480 * TOKEN, segments=segments, training_blocks=500)
+    assert 950 * TOKEN < max(find_locks(terms, 7).values()) <= 1_000 * TOKEN
+    full = find_locks(terms._replace(full_audit=True, audits=1), system.RULES_VERSION)
+    assert full[workers.SOLVER] <= DEFAULT_BONDS[workers.SOLVER]
+    assert 2 * full[workers.VERIFIER] <= DEFAULT_BONDS[workers.VERIFIER]

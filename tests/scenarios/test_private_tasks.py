@@ -136,7 +136,7 @@ def test_a_former_reader_cannot_read_anything_stored_after_it_left(market: Marke
     assert fetch_final_state(client, name)
     file = keys_folder() / name.hex()
     file.write_text(mallory[0].hex(), encoding="ascii")
-    with pytest.raises(ArtifactError, match="any of 1 keys"):
+    with pytest.raises(ArtifactError, match="a newer key than this account has"):
         fetch_final_state(client, name)
 
 

@@ -70,7 +70,8 @@ def test_a_paused_worker_whose_owner_has_left_does_not_resume(market: Market) ->
         solver.turn()
 
 
-def test_a_tolerant_task_waits_for_a_solver_that_opts_in(market: Market) -> None:
+def test_a_tolerant_task_waits_for_a_solver_that_opts_in(market: Market, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("solvent.ml.workers.registration.worker_version", lambda version: version)  # also a draft's
     solver = join(market, Offer(10, BOND))
     name = market.submit(tolerant_task("bf16", 100_000_000))
     market.run_until(name, "pooled")

@@ -9,6 +9,7 @@ Storage:
 
 - `PROPOSALS`, numbered by `PROPOSAL_COUNT` and listed in `WAITING`, and the time of the `NEXT_LAUNCH`.
 - `REFERENDA`, from `OLDEST` up to `REFERENDUM_COUNT`, those that are `RUNNING`, and their deadlines (`DUES`).
+- `FIRST_WITH_QUORUM`: the first referendum that needs the quorum.
 - `VOTERS`: each account's votes and delegation.
 
 Calls:

@@ -26,6 +26,7 @@ item                                           holds
 `SEARCH_RECORDS`, `UNSTAKED`                   verifiers that may return, and stakes unlocked after a week
 `APPOINTMENTS`, `SEARCHES`, `REVELATIONS`      deadline queues
 `SILENCE_CHECKS`                               when to look whether a verifier has fallen silent
+`AUDITED_SINCE`, `OLD_BOARDS`, `DELIVERIES`    history: the upgrade to version 8, and version 7's queues
 =============================================  ============================================================
 
 Calls

@@ -20,7 +20,7 @@ Storage
 - Queues: `LOOKS` and `RETRIES` of waiting tasks, `TURNS` of draws and deadlines, `SILENCE_CHECKS` of solvers, and
   `ENDED` of tasks to prune.
 - History: the `EDITION` of the market parameters and the `FORMER` ones, the block after which the chain was `UPGRADED`
-  to runtime version 4, and the sweep over the `OLD` tasks of version 1.
+  to runtime version 4, the sweep over the `OLD` tasks of version 1, and version 7's `REQUIRED_AT`.
 
 Calls
 -----

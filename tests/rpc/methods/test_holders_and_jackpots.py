@@ -30,23 +30,24 @@ def test_a_tasks_placement_is_shown_with_its_committee_even_after_the_task_ends(
     assert (names[0], names[-1], names.count("ReceiptSigned")) == ("PlacementOpened", "PlacementReleased", 5)
     assert names.index("ChunkChallenged") < names.index("ChunkRefused")
     listed = holder_chain.result("blobs_placements")["items"]
-    assert [one["placement"] for one in listed] == [second, first]
+    assert [one["placement"] for one in listed if one["segment"] is None] == [second, first]
     assert holder_chain.result("blobs_placement", "0x" + "00" * 32) is None
 
 
 def test_a_holder_is_shown_with_its_receipts_pay_and_losses(holder_chain: HolderAndJackpotChain) -> None:
     receipts = holder_chain.result("blobs_receipts", HOLDER[1])["items"]
-    assert [one["placement"]["task"] for one in receipts] == [
+    assert [one["placement"]["task"] for one in receipts if one["placement"]["segment"] is None] == [
         "0x" + holder_chain.second.hex(),
         "0x" + holder_chain.first.hex(),
     ]
-    [paid] = holder_chain.result("workers_earnings", HOLDER[1])["items"]
-    assert (paid["role"], paid["kind"], paid["task"]) == ("holder", "paid", "0x" + holder_chain.first.hex())
+    for_model, for_data = holder_chain.result("workers_earnings", HOLDER[1])["items"]
+    for paid in (for_model, for_data):
+        assert (paid["role"], paid["kind"], paid["task"]) == ("holder", "paid", "0x" + holder_chain.first.hex())
     [slashed] = holder_chain.result("workers_earnings", HOLDER[0])["items"]
     assert (slashed["role"], slashed["kind"]) == ("holder", "slashed")
     listed = holder_chain.result("blobs_holders")["items"]
     assert {one["account"]: int(one["earned"]) for one in listed} == {
-        one: int(paid["amount"]) if one != HOLDER[0] else 0 for one in HOLDER[:5]
+        one: int(for_model["amount"]) + int(for_data["amount"]) if one != HOLDER[0] else 0 for one in HOLDER[:5]
     }
     assert holder_chain.result("blobs_holder", HOLDER[1]) in listed
     assert holder_chain.result("blobs_holder", WHISTLE) is None

@@ -40,9 +40,9 @@ def test_a_tolerant_proof_has_a_magnitude_for_every_training_segment_and_an_exac
 words = st.one_of(st.sampled_from((0, bits(1.0), INFINITY, NAN, NEGATIVE, 2**32 - 1)), st.integers(0, 2**32 - 1))
 
 
-@given(st.lists(words, min_size=1, max_size=40), st.integers(0, 4), st.integers(0, 40))
+@given(st.lists(words, min_size=1, max_size=40), st.integers(0, 4))
 def test_the_largest_of_any_magnitudes_are_found_and_no_more_than_are_paid_for(
-    claimed: list[int], largest: int, refuted: int
+    claimed: list[int], largest: int
 ) -> None:
     found = find_largest(claimed, largest)
     assert len(found) == min(largest, len(claimed))
@@ -50,8 +50,7 @@ def test_the_largest_of_any_magnitudes_are_found_and_no_more_than_are_paid_for(
     assert all(claimed[place - 1] >= other for place in found for other in left)
     checkpoints = tuple(number.to_bytes(32, "big") for number in range(len(claimed) + 1))
     proof = proofs.Proof(bytes(32), 1, bytes(32), checkpoints, tuple(claimed), bytes(32), 1)
-    required = required_segments(proof, largest, refuted)
-    assert required == tuple(sorted({*found, refuted} - {0}))
+    assert required_segments(proof, largest) == tuple(sorted(found))
 
 
 def test_nan_counts_as_the_largest_magnitude_and_ties_go_to_the_first() -> None:
@@ -60,7 +59,7 @@ def test_nan_counts_as_the_largest_magnitude_and_ties_go_to_the_first() -> None:
     assert find_largest([0, bits(1e-45), bits(3e38)], 2) == [3, 2]
 
 
-def test_refuting_a_magnitude_voids_the_proof_and_penalizes_no_verifier() -> None:
+def test_an_undefended_magnitude_voids_the_proof_and_penalizes_no_verifier() -> None:
     market = ClaimedMagnitudesMarket(challenge_blocks=12).to_window()
     solver, verifiers = market.solver, market.auditors()
     segment, stake = market.segments(verifiers[0])[1], market.record.estimate.solver_lock
@@ -74,7 +73,7 @@ def test_refuting_a_magnitude_voids_the_proof_and_penalizes_no_verifier() -> Non
     assert market.until_decided().status == "challenger_won"
     market.skip(1)
     assert market.owned(solver) == poor - stake
-    assert market.owned(ANNA) == before[ANNA] + stake // 2
+    assert market.owned(ANNA) == before[ANNA], "nobody earns from silence"
     for one in verifiers:
         assert market.owned(one) == before[one] + fees[one], "paid for an audit that was right"
         assert market.worker(one).bond == BOND
@@ -95,16 +94,14 @@ def test_a_challenger_of_a_true_magnitude_pays_the_solver_and_the_task_settles()
 
 def test_a_verifier_may_challenge_what_its_report_does_not_cover() -> None:
     market = ClaimedMagnitudesMarket(challenge_blocks=12).to_window()
-    verifier = market.auditors()[0]
+    solver, verifier = market.solver, market.auditors()[0]
     market.submit(verifier, commitment(market, verifier, 4))
     market.to_exposed()
     market.submit(verifier, reveal_call(4))
     assert market.until_decided().status == "challenger_won"
     market.skip(1)
     assert market.record.status == "pooled"
-    assert [payment.account for payment in market.record.payments if payment.role == "challenger"] == [
-        account(verifier)
-    ]
+    assert [slash.account for slash in market.record.slashes] == [account(solver)]
 
 
 def test_only_magnitudes_of_registered_states_are_disputed() -> None:

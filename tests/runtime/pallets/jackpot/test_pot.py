@@ -21,10 +21,6 @@ HEAVY = replace(SPEC, checkpoint_interval=1000, audits=1, verifiers=3, price_lim
 """Its audits cost three times its training, so that half of the solver's stake is less than their share of the pot."""
 
 
-def walk_away(market: UnforcedPassMarket) -> None:
-    market.until("settled", 200)
-
-
 def void_the_proof(market: UnforcedPassMarket) -> None:
     market.open_witnesses()
     market.submit(PUPPET, disputes.Commit(market.task, disputes.commitment_of(market.task, 1, SALT, account(PUPPET))))
@@ -51,12 +47,11 @@ def refute_the_witnesses(market: UnforcedPassMarket) -> None:
     market.author(*[(PUPPET, jackpot.Commit(market.task, account(who), FALSE)) for who in market.auditors()])
     while market.auditors("passed"):
         market.skip(1)
-    market.until("settled", 200)
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("spec", [LIGHT, HEAVY], ids=["light", "heavy"])
-@pytest.mark.parametrize("leave", [walk_away, void_the_proof, void_without_a_slash, refute_the_witnesses])
+@pytest.mark.parametrize("leave", [void_the_proof, void_without_a_slash, refute_the_witnesses])
 def test_the_pot_is_paid_for_every_jackpot_on_offer(
     spec: tasks.TaskSpec, leave: Callable[[UnforcedPassMarket], None]
 ) -> None:
@@ -98,19 +93,33 @@ def test_a_lightly_audited_task_offers_the_full_jackpot() -> None:
     assert audit.jackpot == 50 * proofs.witnessed_gas(LIGHT, market.record.estimate, audit.segments) * LIGHT.price_limit
 
 
-def test_verifiers_that_leave_cannot_offer_more_jackpots_than_the_submitter_pays_for() -> None:
-    market = UnforcedPassMarket(LIGHT, spare=2)
-    while market.record.status != "settled":
+def leave_then_finish(market: UnforcedPassMarket, departures: int) -> list[int]:
+    """Let so many verifiers leave after their verdict, and the next one finish. Return each pass's jackpot."""
+    offered = {}
+    for _ in range(2_000):
+        if market.record.status == "settled":
+            return list(offered.values())
+        offered |= {audit.sealed: audit.jackpot for audit in market.board.audits if audit.seals}
         for who in market.auditors("drawn"):
             market.accept_audit(who)
+        if len(offered) > departures and market.auditors("called"):
+            market.open_witnesses()
         market.author(*[(who, market.verdict(who)) for who in market.auditors("opened")])
-    offered = [audit.jackpot for audit in market.board.audits if audit.seals]
-    assert len(offered) == 3
+    raise AssertionError(f"the task is still {market.record.status}")
+
+
+def test_verifiers_that_leave_cannot_offer_more_jackpots_than_the_submitter_pays_for() -> None:
+    market = UnforcedPassMarket(LIGHT, spare=2)
+    offered = leave_then_finish(market, departures=4)
+    assert len(offered) == 5
     assert sum(offered) // 20 == market.pot - market.before[0] <= market.record.estimate.jackpot_fee
 
 
 def test_a_proof_from_before_the_upgrade_costs_its_submitter_nothing_for_verifiers_that_leave() -> None:
-    market = UnforcedPassMarket(LIGHT)
-    upgrade_from_version_1(market)
-    walk_away(market)
-    assert market.pot == market.before[0]
+    income = []
+    for departures in (0, 1):
+        market = UnforcedPassMarket(LIGHT)
+        upgrade_from_version_1(market)
+        assert len(leave_then_finish(market, departures)) == departures + 1
+        income.append(market.pot - market.before[0])
+    assert income[0] == income[1]
