@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from solvent.runtime.crypto import derive_seed, public_key
-from solvent.runtime.pallets import disputes, treasury
+from solvent.runtime.pallets import blobs, disputes, tasks, treasury
 from tests.scenarios.real_nodes import SETTLING_SECONDS, SHORT_BEACON, final_task, has_status, submit
 from tests.support.audit import require_sound_chain
 from tests.support.network import Network, running_network
@@ -63,3 +66,51 @@ def catch_a_cheat(network: Network) -> None:
         assert {one.account for one in task.payments if one.role == "treasury"} == {treasury.ACCOUNT}
     verdicts = [verdict for _, verdict in network.full.items(disputes.VERDICTS)]
     assert {verdict.reason for verdict in verdicts} == {"wrong_result"}
+
+
+TRAINING = """
+import solvent, torch
+torch.manual_seed(0)
+model = torch.nn.Linear(512, 8)
+data = torch.utils.data.TensorDataset(torch.randn(64, 512), torch.randint(8, (64,)))
+optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
+first = model.weight.detach().clone()
+options = dict(steps=8, batch_size=8, budget=50, public=True, account="//Submitter")
+solvent.train(model, torch.nn.CrossEntropyLoss(), optimizer, data, **options)
+assert not torch.equal(first, model.weight)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1800)  # more than all that it may wait for
+def test_a_submitter_switches_off_when_its_call_says_so_and_returns_for_the_model(tmp_path: Path) -> None:
+    """The workers start only once the submitter and its node are off, so they get the data from the validators."""
+    script, log = tmp_path / "train.py", tmp_path / "train.log"
+    script.write_text(TRAINING)
+    with running_network(tmp_path, 2, SHORT_BEACON) as network, log.open("w") as output:
+        validator, own_node = network.clients[0], network.members[-1]
+        network.until(lambda: network.all_final(1), "the first block is final on every node")
+        environment = os.environ | {"SOLVENT_URL": network.full.url, "PYTHONUNBUFFERED": "1"}
+        with subprocess.Popen([sys.executable, script], env=environment, stdout=output, stderr=output) as call:
+            try:
+                network.until(
+                    lambda: "You may switch off now" in log.read_text() or call.poll() is not None,
+                    "the call lets its submitter switch off",
+                    SETTLING_SECONDS,
+                )
+            finally:
+                call.kill()
+        assert "You may switch off now" in log.read_text()
+        network.kill(own_node)
+        ((name, _),) = validator.items(tasks.TASKS)
+        assert len(validator.read(blobs.ITEMS, name)) > 2, "its start is placed too"
+
+        start_worker(network, "verifier", "verifier", "//Verifier", 1)
+        start_worker(network, "solver", "solver", "//Solver", 0)
+        network.until(lambda: has_status(validator, name, "settled"), "the task settled", SETTLING_SECONDS)
+        network.processes.stop("solver")
+        network.start(own_node)
+        network.until(lambda: has_status(network.full, name, "settled"), "the submitter's node has caught up")
+        resumed = subprocess.run([sys.executable, script], env=environment, stdout=output, stderr=output, check=False)
+        assert resumed.returncode == 0, log.read_text()
+        assert [task_id for task_id, _ in validator.items(tasks.TASKS)] == [name]

@@ -1,4 +1,4 @@
-"""A task whose data holders could not store is refused before it is paid."""
+"""A task whose data or model could not be placed is refused before it is paid."""
 
 from types import SimpleNamespace
 
@@ -9,7 +9,8 @@ from solvent.ml.privacy.encryption import sealed_size
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.errors import ChainRefused
 from solvent.ml.submitter.tasks.private_tasks import Allowlist
-from solvent.runtime.pallets import balances, blobs
+from solvent.runtime.pallets import balances, blobs, tasks
+from solvent.runtime.pallets.tasks.models import model_bytes
 from tests.scenarios.market import HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.chain import account, secret_key_of
@@ -61,3 +62,13 @@ def test_the_size_limit_is_the_chains_to_the_byte(tmp_path, allowlist):
     assert_refused_for_free(too_small, allowlist, f"take {size:,} bytes")
     market = build_market(tmp_path / "exact", holders=3, maximum_bytes=size)
     assert sum(item.size for item in market.chain.read(blobs.ITEMS, submit(market, allowlist))) == size
+
+
+def test_a_model_that_cannot_be_placed_is_refused_with_the_size_that_fits(tmp_path, allowlist):
+    tiny = tiny_task()
+    size = model_bytes(tiny.program, tiny.init_program)
+    market = Market(tmp_path, DirectChain({"blobs": {"maximum_bytes": size - 1}}))
+    before = market.chain.read(balances.ACCOUNTS, account(SUBMITTER))
+    with pytest.raises(tasks.storage.InvalidSpec, match=f"changes {size:,} bytes .* at most {size - 1:,} bytes"):
+        submit(market, allowlist)
+    assert market.chain.read(balances.ACCOUNTS, account(SUBMITTER)) == before

@@ -35,11 +35,13 @@ from solvent.websocket import Subscription
 
 MARKET = (blobs, disputes, groups, jackpot, profiles, proofs, reports, tasks, workers)
 UNREMARKABLE = (
-    *("_cursor", "_counts"),
+    *("_cursor", "_counts", "_swept"),
+    *("programs", "distinct", "recomputation", "derived", "needs", "options", "starts", "footprints"),
+    *("keeping", "delivering"),
     *("progress", "curves"),
     *("_nodes", "_next_node", "_versions", "_offers", "_obsolete"),
     *("replays", "from_reserve", "first_commitment", "summaries", "indexes", "frozen", "debtors", "debts", "waiters"),
-    *("leases", "lease_checks", "next_checks", "watches", "silence_checks", "required_at", "knowledge_swept"),
+    *("leases", "lease_checks", "next_checks", "watches", "silence_checks", "required_at"),
     *("time_away", "leaves", "passed"),
 )
 """Endings of the names of what changes without making anything due: the queues' own notes, heartbeats, the trees of the
