@@ -166,7 +166,8 @@ def show_result(run: Run, out: Path, curves: Curves, as_json: bool) -> None:
     if as_json:
         print_json(document)
     else:
-        say(f"{RunFinished(best.task, journal.paid, journal.fees)} Wrote the model to {out}.")
+        finished = RunFinished(best.task, journal.paid, journal.fees, journal.has_storage)
+        say(f"{finished} Wrote the model to {out}.")
 
 
 def _round_document(run: Run, course: RoundSchedule, number: int) -> dict[str, Any]:

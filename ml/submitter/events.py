@@ -80,15 +80,18 @@ class RoundFinished:
 class RunFinished:
     """The run's model is final: ``task``, which produced it, and the tasks that it builds on have settled.
 
-    ``paid`` is for the tasks, and ``fees`` are the transaction fees and holders' pay, both in nano-SOLV.
+    ``paid`` is for the tasks, and ``fees`` are the transaction and storage fees, both in nano-SOLV. If the run
+    ``has_storage``, ``fees`` is an upper bound: the chain refunds the pay for receipts that nobody signed.
     """
 
     task: bytes
     paid: int
     fees: int
+    has_storage: bool = False
 
     def __str__(self) -> str:
-        return f"Paid {show_amount(self.paid)} for tasks and {show_amount(self.fees)} in fees."
+        fees = f"up to {show_amount(self.fees, 'up')}" if self.has_storage else show_amount(self.fees)
+        return f"Paid {show_amount(self.paid)} for tasks and {fees} in fees."
 
 
 Event = TaskSubmitted | TaskProgress | TaskReplaced | RoundFinished | RunFinished | Waiting

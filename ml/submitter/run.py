@@ -414,7 +414,7 @@ class Run:
                 context.save()
 
         best = journal.rounds[-1].ranking[0]
-        yield RunFinished(best.task, journal.paid, journal.fees)
+        yield RunFinished(best.task, journal.paid, journal.fees, journal.has_storage)
         return True
 
     def _submit_jobs(self, context: RunContext, jobs: Sequence[Job]) -> Iterator[Event]:

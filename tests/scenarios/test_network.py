@@ -113,4 +113,5 @@ def test_a_submitter_switches_off_when_its_call_says_so_and_returns_for_the_mode
         network.until(lambda: has_status(network.full, name, "settled"), "the submitter's node has caught up")
         resumed = subprocess.run([sys.executable, script], env=environment, stdout=output, stderr=output, check=False)
         assert resumed.returncode == 0, log.read_text()
+        assert "in transaction and storage fees" in log.read_text()
         assert [task_id for task_id, _ in validator.items(tasks.TASKS)] == [name]

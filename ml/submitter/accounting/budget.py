@@ -122,6 +122,7 @@ class Budget:
         pending = PendingCall(self._predict_nonce(), max_cost)
         journal.pending.append(pending)
         journal.fees += max_cost
+        journal.has_storage |= isinstance(args, tasks.PlaceData | tasks.PlaceUnhosted)
         self._save()
         handle = self._client.submit(seed, pallet, args, anchor=anchor)
         return _SentCall(handle, pending, max_fee)

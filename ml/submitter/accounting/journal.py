@@ -156,6 +156,8 @@ class Journal:
     """A second name that it answers to: the model's class, if the run was named after a repository or a folder."""
     compiler_version: int = UNKNOWN
     """The version of the compiler that made its tasks."""
+    has_storage: bool = False
+    """Whether `fees` counts the pay of all seats of a placement, though the chain refunds that of the unsigned ones."""
 
     @classmethod
     def read(cls, folder: Path) -> Journal:

@@ -84,7 +84,10 @@ def describe_fresh_upload(bundle: Bundle, may_redraw: bool) -> str:
 
 def describe_cost(run: Run) -> str:
     """Describe what a run has cost, in a sentence without its full stop."""
-    return f"It cost {show_amount(run.journal.paid)}, and {show_amount(run.journal.fees)} in transaction fees"
+    paid, fees = show_amount(run.journal.paid), run.journal.fees
+    if run.journal.has_storage:
+        return f"It cost {paid}, and up to {show_amount(fees, 'up')} in transaction and storage fees"
+    return f"It cost {paid}, and {show_amount(fees)} in transaction fees"
 
 
 def _describe_work(run: Run) -> str:
