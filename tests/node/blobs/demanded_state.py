@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from solvent.client import Client
+from solvent.ml.submitter.tasks.keepers import needs_placement
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.commitments import state_tree, tensor_bytes, tensor_root
 from solvent.runtime.crypto import derive_seed
@@ -33,6 +34,10 @@ def demand(client: Client, serves: bool) -> bytes:
     send(client, SOLVER, workers.Declare(workers.SOLVER, system.RULES_VERSION))
     programs = program_bytes(TINY.program), program_bytes(TINY.init_program)
     send(client, SUBMITTER, tasks.Submit(encode(TINY.spec), *programs, ()))
+    if needs_placement(client, TASK):
+        for blob in (TINY.data_blob, TINY.scalars_blob):
+            client.put_blob(blob, SUBMITTER)
+        send(client, SUBMITTER, tasks.PlaceData(TASK, len(TINY.data_blob)))
     wait(lambda: client.read(tasks.TASKS, TASK).status == "assigned")
     send(client, SOLVER, tasks.Accept(TASK))
     named = ((name, kind.dtype, kind.shape, root) for (name, _, kind), root in zip(STATE, ROOTS, strict=True))

@@ -114,6 +114,7 @@ def test_a_validator_reports_a_state_whose_roots_name_blobs_too_large_for_any_st
 def test_a_solver_that_stalls_many_states_delays_only_its_own() -> None:
     market = ValidatorHolderMarket().answered()
     state, first = market.state, market.record_of(market.segment)
+    blobs.PLACEMENTS.delete(state, market.task)  # its data, which this node would fetch too
     placement = blobs.PLACEMENTS.get(state, market.name)
     assert placement is not None
     tasks.TASKS.put(state, TASK, replace(market.record, solver=public_key(STRANGER)))
@@ -143,6 +144,7 @@ def test_the_oldest_state_that_fits_is_admitted_and_then_the_smallest() -> None:
 def test_a_smaller_state_takes_the_space_of_a_stalled_fetch(tmp_path: Path) -> None:
     market, store = ValidatorHolderMarket().answered(), BlobStore(tmp_path, 20, 20)
     state, first = market.state, market.record_of(market.segment)
+    blobs.PLACEMENTS.delete(state, market.task)  # its data, which would take space too
     placement, fallback = blobs.PLACEMENTS.get(state, market.name), blobs.FALLBACKS.get(state, market.name)
     fetching: set[bytes] = set()
 

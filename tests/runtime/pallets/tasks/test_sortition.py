@@ -6,12 +6,12 @@ import pytest
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import MemoryChain
-from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.harness.rules import VALIDATORS, Rules
 from solvent.bench.market.harness.tasks import PRICE, TaskTerms, build_order, build_task
 from solvent.runtime import executive
 from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import blobs, proofs, system, tasks, workers
+from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks, workers
 from solvent.runtime.pallets.tasks.assignment import MAXIMUM_LAG
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.storage import DRAWABLE
@@ -54,8 +54,8 @@ def order(chain, **plan):
 
 
 def until(chain, name, blocks=60):
-    """Make blocks, in which holders sign and solvers deliver, until that event. Returns it."""
-    names, calls = {account(one): one for one in (*SOLVERS, *HOLDERS)}, []
+    """Make blocks, in which holders or validators sign and solvers deliver, until that event. Returns it."""
+    names, calls = {account(one): one for one in (*SOLVERS, *HOLDERS, *VALIDATORS)}, []
     for _ in range(blocks):
         for event in chain.events():
             if type(event).__name__ == name:
@@ -66,6 +66,8 @@ def until(chain, name, blocks=60):
                 roots = tuple(bytes([number]) * 32 for number in range(11))
                 proof = proofs.RegisterProof(event.task, roots, (), bytes(32))
                 calls += [(names[event.solver], call) for call in (tasks.Accept(event.task), proof)]
+                if tasks.MODELS.contains(chain.state, event.task):  # nobody has the tensors of these roots
+                    calls.append(("//Submitter", disputes.ReleaseModel(event.task, roots[-1])))
         chain.step(calls)
         calls = []
     raise AssertionError(f"no {name}")
