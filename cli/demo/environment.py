@@ -24,7 +24,7 @@ NAMES = {
     public_key(derive_seed(suri)): suri.strip("/")
     for suri in (SUBMITTER, SOLVER, CHEAT, PARTNER, VERIFIER, WHISTLEBLOWER)
 }
-NAMES |= {treasury.ACCOUNT: "treasury", treasury.POT: "jackpot"}
+NAMES |= {treasury.ACCOUNT: "treasury", treasury.POT: "jackpot", public_key(derive_seed("//Alice")): "Alice"}
 STEP_SECONDS = 90.0
 """The timeout of one step of a scenario."""
 
