@@ -15,6 +15,7 @@ from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.client import Client
 from solvent.ml.submitter.tasks.snapshots import Snapshot, Watcher, take_snapshot
 from solvent.runtime.pallets import system, tasks
+from solvent.runtime.pallets.tasks.inputs import has_data
 from solvent.runtime.parameters import TOKEN
 
 SUBMITTER, VERIFIER = "//Submitter", "//Verifier"
@@ -36,10 +37,20 @@ def open_market() -> Iterator[PalletMarket]:
 
 
 def submit_without_data(market: PalletMarket, terms: TaskTerms = TERMS) -> bytes:
-    """Submit a task whose data no solver can fetch."""
-    order = market.order(SUBMITTER, terms)
-    market.step([(SUBMITTER, call) for call in order.calls])
-    return order.task
+    """Submit a task whose data no solver can fetch, although validators have signed for them."""
+    task = market.submit(SUBMITTER, terms)
+    market.run(lambda: has_data(market.state, task))
+    market.set_offline(SUBMITTER)
+    return task
+
+
+def list_passed(market: PalletMarket, task: bytes) -> tuple[bytes, ...]:
+    return tasks.PASSED.get(market.state, task) or ()
+
+
+def decline_at_once(market: PalletMarket, task: bytes) -> None:
+    solver = market.names[market.run_to_status(task, "assigned").solver]
+    assert market.step([(solver, tasks.Decline(task))])[0].ok
 
 
 def connect(market: PalletMarket) -> Client:
@@ -61,7 +72,7 @@ def test_a_declined_task_says_how_many_declined_and_who_is_left() -> None:
         snapshot, notices = poll(watcher, task)
         assert (snapshot.declines, notices) == (None, [])
 
-        market.run(lambda: bool(market.task(task).excluded))
+        decline_at_once(market, task)
         snapshot, (notice,) = poll(watcher, task)
         assert snapshot.stage == "waiting for another solver (1 solver declined; no other could take it)"
         assert "does not record why" in notice
@@ -70,21 +81,21 @@ def test_a_declined_task_says_how_many_declined_and_who_is_left() -> None:
         assert poll(watcher, task)[1] == [], "it is said once"
 
         market.solver(SECOND)
-        market.run(lambda: len(market.task(task).excluded) == 2)
+        decline_at_once(market, task)
         assert poll(watcher, task)[0].stage.endswith("(2 solvers declined; no other could take it)")
-        market.run_to_status(task, "expired")
+        market.run(lambda: market.task(task).status == "expired", blocks=market.task(task).deadline)
         assert take_snapshot(connect(market), task).failure.endswith("at its price limit (2 solvers declined)")
 
 
 @pytest.mark.thorough
-def test_cancelling_is_advised_only_once_no_solver_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cancelling_is_not_advised_while_solvers_are_asked_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("solvent.ml.submitter.tasks.snapshots.fetch_silences", lambda *_: ())  # this market has no RPC
     with open_market() as market:
         market.solver(SECOND)
         market.play(lambda: False, 5)
         task = submit_without_data(market)
         watcher = Watcher(connect(market))
-        market.run(lambda: bool(market.task(task).excluded))
+        market.run(lambda: bool(list_passed(market, task)))
         snapshot, (notice,) = poll(watcher, task)
         assert snapshot.stage.endswith("(1 solver declined; 1 other could take it)")
         assert "cancel" not in notice
@@ -93,8 +104,10 @@ def test_cancelling_is_advised_only_once_no_solver_is_left(monkeypatch: pytest.M
         snapshot, notices = poll(watcher, task)
         assert (snapshot.stage, notices) == ("assigned (1 solver declined)", [])
 
-        market.run(lambda: len(market.task(task).excluded) == 2)
-        assert "cancel" in poll(watcher, task)[1][0]
+        market.run(lambda: len(list_passed(market, task)) == 2)
+        (notice,) = poll(watcher, task)[1]
+        assert "are asked again" in notice
+        assert "cancel" not in notice
 
 
 @pytest.mark.thorough
@@ -106,7 +119,7 @@ def test_a_solver_that_missed_a_deadline_is_not_said_to_have_declined(leaves_at:
         market.run_to_status(task, "assigned")
         if leaves_at == "training":
             assert market.step([(FIRST, tasks.Accept(task))])[0].ok
-        market.run(lambda: bool(market.task(task).excluded))
+        market.run(lambda: bool(market.task(task).slashes))
         snapshot, notices = poll(Watcher(connect(market)), task)
         assert (snapshot.declines, notices) == (None, [])
 
@@ -116,6 +129,6 @@ def test_a_private_task_counts_only_its_readers_and_cannot_tell_silence_from_dec
     with open_market() as market:
         market.solver(SECOND)
         task = submit_without_data(market, TERMS._replace(readers=(FIRST, VERIFIER)))
-        market.run(lambda: account(FIRST) in market.task(task).excluded)
+        market.run(lambda: account(FIRST) in list_passed(market, task))
         snapshot, _ = poll(Watcher(connect(market)), task)
         assert snapshot.stage.endswith("(1 solver declined or did not answer; no other could take it)")

@@ -23,8 +23,8 @@ def test_a_solver_that_cannot_get_the_data_declines_the_task(tmp_path: Path) -> 
     with pytest.raises(BlobFailed):  # a worker on threads notes this, and tries again
         market.run(lambda: False)
     market.chain.chain.skip(workers.parameters(market.chain.chain.state).acceptance_blocks // 2)
-    market.run(lambda: bool(market.task(name).excluded))
+    market.run(lambda: tasks.PASSED.contains(market.chain.chain.state, name))
 
     task = market.task(name)
-    assert (task.status, task.attempt, task.slashes) == (tasks.TaskStatus.POOLED, 0, ())
+    assert (task.status, task.attempt, task.slashes, task.excluded) == (tasks.TaskStatus.POOLED, 0, (), ())
     assert not market.slashes(name)

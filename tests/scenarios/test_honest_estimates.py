@@ -169,6 +169,13 @@ def test_a_value_is_deterred_in_a_pool_that_a_price_has_narrowed() -> None:
         assert market.task(send(market, order)).estimate.solver_lock == narrow.assurance.loss
 
 
+def raise_asks(market: PalletMarket, names: Sequence[str]) -> None:
+    """Take verifiers out of the pool without making them absent."""
+    for name in names:
+        market.set_conduct(name, offline=True)  # or it would restore its ask
+    market.step([(name, workers.SetAsk("verifier", 2 * SMALL.limit, 4)) for name in names])
+
+
 @pytest.mark.parametrize(("outside", "detection"), [(1_000, PARTS * 22 // 100), (7_000, 0)])
 def test_no_chance_is_promised_where_colluding_verifiers_can_have_the_draw_repeated(
     outside: int, detection: int
@@ -184,7 +191,7 @@ def test_no_chance_is_promised_where_colluding_verifiers_can_have_the_draw_repea
         # A fifth of all stake leaves the pool after the proof.
         colluding = VERIFIERS[: -(-(3_000 + outside) // 5_000)]
         market.run_to_status(send(market, order), "proved")
-        market.leave(*colluding)
+        raise_asks(market, colluding)
         market.play(lambda: False, 25)
         assert proofs.SHORTAGES.contains(market.state, order.task) == (detection == 0)
 
@@ -237,7 +244,7 @@ def test_a_task_waits_for_the_pool_of_its_estimate_and_says_so(has_proof: bool) 
         assert "Below 2,500 SOLV the task waits for more verifiers" in guarantee.sentences[-1]
         if has_proof:
             market.run_to_status(send(market, order), "proved")
-        market.leave(*VERIFIERS[1:5])
+        raise_asks(market, VERIFIERS[1:5])
         if not has_proof:
             send(market, order)
         market.play(lambda: False, 2 * FIRST_DIAGNOSIS)

@@ -161,7 +161,8 @@ class Snapshot:
                 return f"waiting for a verifier{self._worker_terms} to profile its noise"
             return "profile open to challenges" if self.finding else "a verifier is profiling its noise"
         if status == POOLED:
-            solver = "another solver" if self.task.attempt or self.declines else "a solver"
+            has_lost_solver = any(slash.role == tasks.PaymentRole.SOLVER for slash in self.task.slashes)
+            solver = "another solver" if self.task.attempt or self.declines or has_lost_solver else "a solver"
             return f"waiting for {solver}{self._worker_terms}"
         return status
 

@@ -42,6 +42,7 @@ from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, Loss, LossKey, 
 from solvent.runtime.pallets.tasks import Duty, Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, MISSED_MOVE, PROFILE
 from solvent.runtime.pallets.tasks.reserves import Reservation
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.state import State
 from solvent.runtime.vm.tolerance import MAX_DISTANCE
 from solvent.runtime.weights import CALLS
@@ -126,7 +127,11 @@ def _on_missed_deadline(ctx: Context, key: ProfileKey, task: Task, profile: Prof
     task, fine = tasks.fine_worker(ctx, task, key.verifier, fine_parts, accepted=duty is PROFILE)
     ctx.deposit(ProfilerReplaced(task=key.task, verifier=key.verifier, reason=duty.missed, penalty=fine))
     _end_job(ctx, key, profile, SILENT)
-    tasks.pass_over(ctx, task, key.verifier, tasks.seek_profile, f"the verifier {duty.missed}")
+    reason = f"the verifier {duty.missed}"
+    if presence.is_absent(ctx.state, key.verifier, workers.VERIFIER):
+        tasks.pass_over(ctx, task, key.verifier, tasks.seek_profile, reason, accepted=duty is PROFILE)
+    else:
+        tasks.wait_again(ctx, task, key.verifier, tasks.seek_profile, reason)
 
 
 def _end_job(ctx: Context, key: ProfileKey, profile: Profile, status: str) -> None:

@@ -136,10 +136,13 @@ def process_turns(ctx: Context) -> None:
 
 
 def _on_acceptance_missed(ctx: Context, task_id: bytes, task: Task, market: MarketParameters) -> None:
-    """Fine and replace a solver that neither accepted nor declined in time."""
+    """Fine and replace a solver that neither accepted nor declined in time.
+
+    One whose ask cannot be paused is not drawn again, or one outage would bring it fine after fine.
+    """
     task, fine = penalise_solver(ctx, task, ACCEPT_TASK.parts(market))
     ctx.deposit(AcceptanceMissed(task=task_id, solver=task.solver, penalty=fine))
-    pass_on(ctx, task, ACCEPT_TASK.missed, may_return=True)
+    pass_on(ctx, task, ACCEPT_TASK.missed, may_return=presence.is_absent(ctx.state, task.solver, workers.SOLVER))
 
 
 def _on_training_deadline(ctx: Context, task_id: bytes, task: Task) -> None:

@@ -202,10 +202,13 @@ def wait_again(ctx: Context, task: Task, who: bytes, line: Line, reason: str) ->
     return expired
 
 
-def pass_over(ctx: Context, task: Task, who: bytes, line: Line, reason: str) -> Task:
-    """Requeue a task whose worker was away or lacked the data. It may be drawn again if nobody else qualifies."""
+def pass_over(ctx: Context, task: Task, who: bytes, line: Line, reason: str, accepted: bool = False) -> Task:
+    """Requeue a task whose worker was away or lacked the data. It may be drawn again if nobody else qualifies.
+
+    :param accepted: whether the worker had accepted the job, which ended the task's earlier wait.
+    """
     task_id = compute_task_id(task.spec)
-    waiting = line(ctx, task, reason, task.status != TRAINING)
+    waiting = line(ctx, task, reason, not accepted)
     PASSED.put(ctx.state, task_id, (*_list_passed(ctx.state, task_id, who), who)[-MOST_PASSED:])
     return waiting
 
@@ -233,7 +236,7 @@ def pass_on(ctx: Context, task: Task, reason: str, may_return: bool) -> Task:
     workers.unlock(ctx, task.solver, compute_task_id(task.spec))
     changed = replace(task, attempt=task.attempt - 1)
     if may_return:
-        return pass_over(ctx, changed, task.solver, enter_pool, reason)
+        return pass_over(ctx, changed, task.solver, enter_pool, reason, accepted=task.status == TRAINING)
     return wait_again(ctx, replace(changed, excluded=(*task.excluded, task.solver)), task.solver, enter_pool, reason)
 
 

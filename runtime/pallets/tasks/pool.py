@@ -166,8 +166,13 @@ def count_towards_floor(pool: Pool) -> int:
 
 
 def count_present(pool: Pool) -> int:
-    """Return the stake that will count towards a task's ``pool_stake`` without anybody's return."""
-    return count_towards_floor(pool) + sum(pool.excluded_for(reason).stake for reason in (Reason.BUSY, Reason.CHANGED))
+    """Return the stake that may come to count towards a task's ``pool_stake`` without anybody's return.
+
+    It includes verifiers that are out for their price or their terms, which a cheat may have brought about.
+    """
+    return pool.all_stake - sum(
+        pool.excluded_for(reason).stake for reason in (Reason.ABSENT, Reason.SUBMITTER, Reason.ALLOWLIST)
+    )
 
 
 def compute_required_stake(pool_stake: int, pool: Pool) -> int:

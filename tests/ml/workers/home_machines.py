@@ -44,8 +44,8 @@ def submit_with_floor(market: PalletMarket, salt: int = 0) -> bytes:
     floor = estimate_pool(Eligibility(market.state, job, market.number, ()), 0, False).floor
     order = market.order(SUBMITTER, TERMS._replace(salt=salt))
     market.publish(order)
-    (plain,) = order.calls
+    plain, *placing = order.calls
     counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, workers.parameters(market.state)))
     call = tasks.SubmitWithRequirements(counted, tasks.NO_OPTIONS, tasks.Requirements(pool_stake=floor))
-    assert market.step([(SUBMITTER, call)])[0].ok
+    assert all(sent.ok for sent in market.step([(SUBMITTER, each) for each in (call, *placing)]))
     return order.task

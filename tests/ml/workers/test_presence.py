@@ -134,7 +134,8 @@ def test_a_task_settles_in_half_an_hour_although_its_solver_vanishes() -> None:
     with open_market(SOLVERS, VERIFIERS) as market:
         task_id, name = begin_job(market, workers.SOLVER, matmul_blocks=1)
         market.set_conduct(name, offline=True)
-        assert market.run_to_status(task_id, "settled").attempt == 2
+        settled = market.run_to_status(task_id, "settled")
+        assert (settled.attempt, [slash.account for slash in settled.slashes]) == (1, [account(name)])
         assert market.number < 30 * MINUTE
 
 

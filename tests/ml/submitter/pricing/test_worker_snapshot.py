@@ -21,7 +21,7 @@ from solvent.ml.submitter.pricing import audit_sizing
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
-from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets import tasks, workers
 from tests.scenarios.direct_stages import ReadyStage
 from tests.scenarios.market import BOND, SUBMITTER, DirectChain, Market
 from tests.support.chain import secret_key_of
@@ -72,9 +72,16 @@ def reopen(run: Run) -> Run:
     return Run.open(run.folder, secret_key_of(SUBMITTER), run.client)
 
 
+def raise_asks(stage: ReadyStage, client: Any, names: tuple[str, ...]) -> None:
+    """Take verifiers out of the pool without making them absent."""
+    for name in names:
+        del stage.market.workers[name]
+        assert client.wait(client.submit(secret_key_of(name), "workers", workers.SetAsk("verifier", 10**9, 4))).ok
+
+
 def add_small_verifiers(stage: ReadyStage, client: Any, bundle: Bundle) -> Request:
     """Leave only verifiers that cannot take the whole audit of the returned request."""
-    request = replace(REQUEST, assurance="full", price_limit=10**6)
+    request = replace(REQUEST, audits=4, price_limit=10**6)
     lock = make_offer(client, bundle, request).estimate.verifier_lock
     request = replace(request, price_limit=10**6 * BOND * 5 // (4 * lock))
     for name in OTHERS:
@@ -89,7 +96,7 @@ def test_a_task_expires_without_the_pool_of_its_run_and_a_retry_states_the_new_o
         stage.market.verifier(name).turn()
     run = start(client, bundle)
     required = run.quote.guarantees[0].requirements.pool_stake
-    stage.market.leave(*OTHERS)
+    raise_asks(stage, client, OTHERS)
 
     run = reopen(run)
     (task,) = run.submit_round()
@@ -112,7 +119,7 @@ def test_a_cancelled_task_gets_todays_pool_only_if_it_would_wait_again(
         stage.market.verifier(name).turn()
     run = start(client, bundle)
     required = run.quote.guarantees[0].requirements.pool_stake
-    stage.market.leave(*leaving)
+    raise_asks(stage, client, leaving)
     (task,) = run.submit_round()
     assert client.wait(client.submit(secret_key_of(SUBMITTER), "tasks", tasks.Cancel(task))).ok
 

@@ -51,12 +51,16 @@ class VerifierPoolMarket(Market):
         assert estimate is not None
         return estimate
 
-    def set_capacity(self, names: list[str], capacity: int) -> None:
-        self.author(*[(name, workers.SetAsk("verifier", PRICE, capacity)) for name in names])
+    def leave_pool(self, names: list[str]) -> None:
+        """Raise these asks. Verifiers that paused instead would be absent, and not be waited for."""
+        self.author(*[(name, workers.SetAsk("verifier", self.spec.price_limit + 1, 8)) for name in names])
+
+    def join_pool(self, names: list[str]) -> None:
+        self.author(*[(name, workers.SetAsk("verifier", PRICE, 8)) for name in names])
 
     def prove_without(self, names: list[str]) -> VerifierPoolMarket:
-        """Register the proof just after these verifiers have paused."""
-        self.to_training().set_capacity(names, 0)
+        """Register the proof just after these verifiers have left the pool."""
+        self.to_training().leave_pool(names)
         self.submit(self.solver, self.registration())
         return self
 
@@ -121,7 +125,7 @@ def test_an_estimate_says_which_stake_cannot_demand_a_withheld_state() -> None:
 
 def test_no_solver_is_drawn_below_the_required_pool_and_the_task_is_refunded() -> None:
     market = VerifierPoolMarket()
-    market.set_capacity(VERIFIERS[2:], 0)
+    market.leave_pool(VERIFIERS[2:])
     market.to_pooled().until("expired")
     assert market.record.attempt == 0
     assert market.record.escrow == 0
@@ -139,10 +143,10 @@ def test_a_proof_waits_until_the_pool_is_well_above_what_it_requires() -> None:
     market = VerifierPoolMarket(pool_blocks=40).prove_without(VERIFIERS[2:])
     market.skip(8)
     assert market.board.audits == ()
-    market.set_capacity(VERIFIERS[2:4], 8)
+    market.join_pool(VERIFIERS[2:4])
     market.skip(8)
     assert market.board.audits == (), "or one verifier could step in and out until it likes the beacon"
-    market.set_capacity(VERIFIERS[4:5], 8)
+    market.join_pool(VERIFIERS[4:5])
     market.until("auditing", blocks=8)
     assert market.drawn_pool.pool.verifiers == 5
     assert not market.drawn_pool.waited_out
@@ -196,14 +200,14 @@ def test_a_redraw_waits_too_and_the_record_keeps_the_worst_pool() -> None:
     market.until("auditing")
     (first,) = market.auditors()
     others = [name for name in VERIFIERS if name != first]
-    market.set_capacity(others[1:], 0)
+    market.leave_pool(others[1:])
     market.submit(first, proofs.Decline(market.task))
     market.skip(8)
     assert market.auditors("drawn") == []
-    market.set_capacity(others, 8)
+    market.join_pool(others)
     market.skip(7)
     assert len(market.auditors()) == 2
-    assert market.drawn_pool.pool.exclusions == (Exclusion("paused", 3, 3 * BOND),)
+    assert market.drawn_pool.pool.exclusions == (Exclusion("price", 3, 3 * BOND),)
 
 
 def test_a_full_audit_that_waits_offers_no_share_meanwhile() -> None:

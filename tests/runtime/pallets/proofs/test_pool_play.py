@@ -80,6 +80,7 @@ def run_to_public_beacon(market: PalletMarket) -> bytes:
         market.verifier(name, bond=BOND)
     task = submit(market, TaskTerms(full_audit=True, audits=1, verifiers=5), tasks.Requirements(5 * BOND // 2))
     market.run_to_status(task, "proved")
+    market.run(lambda: not tasks.awaits_model(market.state, task))
     board = proofs.AUDITS.get(market.state, task)
     assert board is not None
     while market.number < system.beacon_due(market.state, board.since):
@@ -173,7 +174,9 @@ def test_a_solver_that_undeclares_after_the_draw_and_withholds_a_state_loses_its
         assert market.play(lambda: market.task(task).status == "assigned", 200)
         market.set_conduct(CHEAT, declares=1)
         market.step([(CHEAT, workers.Declare("solver", 1))])
-        assert market.play(lambda: bool(market.task(task).excluded), 3_000)
+        market.run_to_status(task, "proved")
+        assert market.step([(SUBMITTER, disputes.ReleaseModel(task, bytes(32)))])[0].ok  # or it is only fined for that
+        assert market.play(lambda: bool(market.task(task).excluded), 30_000)
         assert workers.KNOWLEDGE.get(market.state, (account(CHEAT), "solver")).rules == 1  # type: ignore[union-attr]
         record = market.task(task)
         assert record.slashes == (tasks.Payment(account(CHEAT), "solver", record.estimate.solver_lock),)

@@ -115,6 +115,7 @@ def test_a_replacement_verifier_supports_the_task_too() -> None:
 def test_a_newer_task_is_profiled_by_verifiers_that_support_it() -> None:
     market = NewOperatorTolerantMarket()
     market.author(*declarations("//Verifier2"), *declarations("//Verifier3", rules=NOW - 1))
+    market.submit("//Verifier2", workers.TakeTolerant("verifier", True))
     market.to_profiling()
     assert market.profiler == "//Verifier2"
 

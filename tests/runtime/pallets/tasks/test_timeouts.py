@@ -70,10 +70,10 @@ def test_a_solver_that_does_not_accept_pays_a_small_fine_and_the_next_one_is_dra
     assert [(slash.role, slash.amount) for slash in market.record.slashes] == [("solver", penalty)]
     market.until("assigned")
     assert market.solver != first
-    assert market.record.attempt == 2
+    assert market.record.attempt == 1
 
 
-def test_a_slashed_solver_is_not_drawn_again() -> None:
+def test_a_fined_solver_whose_ask_cannot_be_paused_is_not_drawn_again() -> None:
     market = Market(solvers=1).to_assigned()
     market.until("pooled")
     assert market.record.excluded == (account(SOLVERS[0]),)
@@ -94,17 +94,15 @@ def test_a_solver_without_a_proof_in_time_loses_the_task_and_part_of_its_fee() -
     assert market.solver != first
 
 
-@pytest.mark.parametrize(("accepts", "missed"), [(False, "acceptance missed"), (True, "training missed")])
-def test_a_task_that_no_solver_has_done_costs_its_submitter_the_listing_fee(accepts: bool, missed: str) -> None:
-    """Workers of older releases cannot decline it: they only say nothing."""
+def test_a_task_that_no_solver_has_done_costs_its_submitter_the_listing_fee() -> None:
     market = Market(solvers=4).to_assigned()
     escrow, listing = held(market), market.record.estimate.listing_fee
     before = market.owned(SUBMITTER)
     while market.record.status != "failed":
-        if accepts and market.record.status == "assigned":
+        if market.record.status == "assigned":
             market.submit(market.solver, tasks.Accept(market.task))
         market.skip(1)
-    assert market.events(tasks.Failed) == [tasks.Failed(market.task, missed, escrow - listing)]
+    assert market.events(tasks.Failed) == [tasks.Failed(market.task, "training missed", escrow - listing)]
     assert market.record.attempt == 3
     assert market.owned(SUBMITTER) == before - listing
     assert held(market) == 0

@@ -141,13 +141,16 @@ def test_a_verifier_is_paused_for_a_missed_acceptance_only() -> None:
     absent, late, declining = market.to_auditing().auditors()
     market.accept_audit(late)
     market.submit(declining, proofs.Decline(market.task))
-    market.until("settled", 200)
-    assert [is_paused(market, who, "verifier") for who in (absent, late, declining)] == [True, False, False]
+    assert not is_paused(market, declining, "verifier")
+    while not market.worker(late).faults:
+        market.skip(1)
+    assert [is_paused(market, who, "verifier") for who in (absent, late)] == [True, False]
 
 
 def test_a_profiler_is_paused_for_a_missed_acceptance() -> None:
     market = Tolerant(verifiers=1)
     market.submit(VERIFIERS[0], workers.Declare("verifier", NOW))
+    market.submit(VERIFIERS[0], workers.TakeTolerant("verifier", True))
     market.to_sought().until_event(workers.AskChanged)
     assert is_paused(market, VERIFIERS[0], "verifier")
 
@@ -158,12 +161,15 @@ def test_a_third_party_that_names_an_offline_solver_only_loses(rules: int) -> No
     """It pays the profile to its own verifier, and the solver's fine used to repay that."""
     market = PrivateTolerantMarket(pool_blocks=8)
     market.submit(VICTIM, workers.Declare("solver", rules))
+    market.submit(VICTIM, workers.TakeTolerant("solver", True))
     victim, gang, drawn = market.owned(VICTIM), market.owned(SUBMITTER) + market.owned(PUPPET), 0
     for number in range(3):
         market.spec = with_salt(number, market.spec)
         market.task = tasks.compute_task_id(market.spec)
-        market.to_pooled().until("expired")
-        drawn += account(VICTIM) in market.record.excluded
+        market.to_pooled()
+        while market.record.status != "expired":
+            market.skip(1)
+            drawn += len(market.events(tasks.AcceptanceMissed))
     assert drawn == (1 if rules == NOW else 3)
     assert market.owned(VICTIM) == victim
     assert market.owned(SUBMITTER) + market.owned(PUPPET) < gang - 3 * DEV_MARKET.listing_fee
@@ -176,7 +182,8 @@ def test_an_absent_verifier_with_a_small_bond_is_fined_by_what_it_locks() -> Non
     market.submit(VERIFIERS[0], workers.SetAsk("verifier", 400_000, 0))
     market.submit(VERIFIERS[1], workers.Register("verifier", DEV_MARKET.minimum_bond, 400_000, 8))
     market.submit(market.solver, market.registration())
-    market.until("settled", 200)
+    while not market.worker(VERIFIERS[1]).faults:
+        market.skip(1)
     assert market.record.estimate.verifier_lock > 5 * DEV_MARKET.minimum_bond
     assert market.worker(VERIFIERS[1]).slashed == DEV_MARKET.minimum_bond // 200
 
@@ -244,7 +251,7 @@ def test_the_submitter_may_audit_a_private_tolerant_proof_that_nobody_has_passed
     market.submit(SUBMITTER, workers.Register("verifier", BOND, 400_000, 8))
     market.submit(SUBMITTER, workers.Declare("verifier", 2))
     market.to_auditing()
-    market.submit(PUPPET, proofs.Decline(market.task))
+    market.author((PUPPET, proofs.Decline(market.task)), (PUPPET, workers.SetAsk("verifier", 400_000, 0)))
     assert market.until_event(proofs.VerifierDrawn).verifier == account(SUBMITTER)
     market.accept_audit(SUBMITTER)
     market.skip(1)
