@@ -34,7 +34,7 @@ from solvent.ml.workers.service.jobs import Jobs
 from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.codec import Record
-from solvent.runtime.pallets import caps, proofs, proxy, system
+from solvent.runtime.pallets import caps, proofs, proxy, system, transaction_payment
 from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
 from solvent.runtime.pallets.tasks.storage import SETTLED
 from solvent.runtime.state import State
@@ -45,7 +45,11 @@ MIN_TURNS = 8
 """The minimum number of turns that a player waiting for the clock gets within the shortest response deadline."""
 MAX_SKIP = 128
 """Blocks that such a player may miss while no deadline is near: it skips half of the way to the next one."""
-CLOCKS = {value.key for value in (system.NUMBER, system.FINALIZED, system.CLOCK, system.CLOCK_LIMIT)}
+CLOCKS = {
+    value.key
+    for value in (system.NUMBER, system.FINALIZED, system.CLOCK, system.CLOCK_LIMIT, transaction_payment.MULTIPLIER)
+}
+"""What changes in empty blocks too, and wakes no real worker."""
 
 
 class PalletMarket(Market):
