@@ -141,8 +141,7 @@ def test_a_verifier_that_the_task_needs_cannot_veto_a_solver_by_pausing(case):
     send(chain, [(name, workers.SetAsk("verifier", PRICE, 0)) for name in VERIFIERS[1 + (case != "holders") :]])
     task, calls = order(chain, verifiers=2)
     send(chain, calls)
-    if case != "no holders":
-        until(chain, "Placed")
+    until(chain, "Placed")
     if case == "holders":
         for _ in range(4 * OUTPUTS):
             chain.step()
@@ -295,7 +294,7 @@ def test_a_market_that_is_behind_refuses_tasks_and_holds_back_solvers_until_it_h
     for _ in range(2 * MAXIMUM_LAG - 10):
         chain.step()
     later = order(chain, salt=1)[1]
-    (refused,) = chain.step(later)
+    refused = chain.step(later)[0]
     assert refused.code == "MarketFull"
     assert "blocks behind" in refused.error.message
     assert chain.task(waiting).status == "pooled"
