@@ -120,7 +120,7 @@ SCENARIOS = {
         (Actor("cheat", "solver", CHEAT, ("--strategy", "withhold")), HONEST_VERIFIER),
         (("disputes.StateWithheld", {"solver": CHEAT}), ("workers.Slashed", {"account": CHEAT})),
         later=(HONEST_SOLVER,),
-        parameters={"blobs": {"receipts": 1, "answer_blocks": 10}},
+        parameters={"blobs": {"receipts": 1, "answer_blocks": 20}, "disputes": {"clock_blocks": 20}},
         holder="//Charlie",
         # A verifier needs a checkpoint only after a gap between its segments. Such a draw nearly always has one.
         segments=40,

@@ -304,7 +304,9 @@ def test_a_segments_end_state_can_be_demanded_by_the_verifier_that_must_measure_
     def demand(segment: int, who: str) -> bool:
         """In a block that nobody finishes; whether the demander is one that drew the segment."""
         where = (market.task, segment, account(who), secret_of(who) if who == verifier else b"")
-        return proofs.on_state_demanded(market.start_block(), *where, 10)[2]
+        ctx = market.start_block()
+        assert proofs.require_debtor(ctx, *where) == account(market.solver)
+        return proofs.on_state_demanded(ctx, *where, 10)
 
     assert demand(drawn, verifier)
     assert demand(drawn + 1, verifier)
