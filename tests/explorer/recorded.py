@@ -214,5 +214,6 @@ if __name__ == "__main__":
 
     with tempfile.TemporaryDirectory() as folder:
         found = thin({**record(Client(sys.argv[1]).call), **record_votes(ReferendumHistory(Path(folder)).result)})
+    found["tasks_get"]["losses"] = None  # that is a blob, and the recording has none
     lines = [f"{json.dumps(name)}: {json.dumps(answer, separators=(',', ':'))}" for name, answer in found.items()]
     RECORDING.write_text("{\n" + ",\n".join(lines) + "\n}\n", "utf-8")
