@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 RANDOM_DRAWS = "apart from random draws such as dropout"
 DRAWN_ORDER = {"trainer.fit()": " and a shuffled order"}
-"""Lightning shuffles from wherever the script has left PyTorch's generator, and Solvent from the start of the seed."""
+"""Lightning's dropout and callbacks draw from the stream that shuffles its later epochs, and Solvent's do not."""
 
 
 def describe_training(bundle: Bundle) -> list[str]:

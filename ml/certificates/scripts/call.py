@@ -46,9 +46,13 @@ def get_model(arguments: TrainArguments) -> nn.Module:
 
 
 class ScriptCall:
-    """A call whose batches are recorded. ``is_trained`` says whether an earlier call has trained its model."""
+    """A call whose batches are recorded.
 
-    def __init__(self, arguments: TrainArguments, is_trained: bool) -> None:
+    :param is_trained: whether an earlier call has trained its model.
+    :param follows_stream: whether the publisher's release shuffled from where the script had left the generator.
+    """
+
+    def __init__(self, arguments: TrainArguments, is_trained: bool, follows_stream: bool) -> None:
         self.arguments = arguments
         self.model = get_model(arguments)
         loop = arguments.loop
@@ -59,7 +63,8 @@ class ScriptCall:
         # Without a seed, `RecordingSeed` would take that of one of the reader's own runs.
         first_seed = torch.initial_seed() if self._user_seed is None else self._user_seed
         start_weights = digest_weights(self.model) if trains_further else FIRST_CALL
-        self._objects = self._describe(RecordingSeed.choose(self.model, start_weights, None, first_seed))
+        seed = RecordingSeed.choose(self.model, start_weights, None, first_seed)
+        self._objects = self._describe(seed.following(loop) if loop and follows_stream else seed)
         self._optimizer = self._objects.trainer.optimizer
         self.carried = read_optimizer_state(unwrap(self.model), self._optimizer) if self.advances else {}
         self._continues = trains_further or bool(self.carried)
@@ -73,7 +78,7 @@ class ScriptCall:
         settings = self.arguments.settings
         if self.arguments.loop is not None:
             given = {name: value for name, value in settings.items() if value is not None}
-            return UserObjects(self.arguments.loop.record(seed.value, seed.first, **given))
+            return UserObjects(self.arguments.loop.record(seed.value, seed.first, seed.position, **given))
         model, loss, prepared, data = self.arguments.objects
         optimizer = unwrap_prepared(prepared)
         with keeping_epoch(self._prepared_loader), without_state(optimizer):
@@ -160,6 +165,7 @@ class ScriptCall:
                     advance_scheduler(scheduler, config.steps, config.interval)
                 advance_epoch(self._prepared_loader, config.steps)
             return self.model
+        self.arguments.loop.skip_draws()
         if not is_trainer(trainer):
             return None
         trainer.optimizer = self._optimizer

@@ -141,7 +141,8 @@ class TrainingMatcher:
         """Return what `solvent.train` does. Raises `SolventError`."""
         model = get_model(arguments)
         earlier = self._result if self._result and self._result.weights == digest_weights(model) else None
-        call = ScriptCall(arguments, is_trained=earlier is not None or model in self._trained)
+        is_trained = earlier is not None or model in self._trained
+        call = ScriptCall(arguments, is_trained, follows_stream=not self._drew_by_default)
         self._trained.add(model)
         folder = self._scratch / f"call-{len(self.bundles) + 1}"
         if self.final or not self._trainings:

@@ -11,6 +11,7 @@ from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import NO_STOPS, LoopStops, TrainingCall
 from solvent.ml.submitter.train_call.local.call import LocalCall
+from solvent.ml.submitter.train_call.model_origin import RecordingSeed
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import Bundle
 
@@ -68,6 +69,10 @@ class Adapter(ABC):
     @abstractmethod
     def describe(self) -> UserObjects:
         """Return the training that the user's objects would do."""
+
+    def list_earlier_seeds(self) -> list[RecordingSeed]:
+        """Return the other seeds under which an earlier call may have described and paid for this training."""
+        return []
 
     def read_stops(self) -> LoopStops:
         """Return where the user's code reads the weights, in the training that was last described."""

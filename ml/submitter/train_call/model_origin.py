@@ -19,11 +19,13 @@ from torch import nn
 
 from solvent.client import Client
 from solvent.machine.atomic_files import write_atomically
+from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
 from solvent.ml.submitter import migrations
 from solvent.ml.submitter.accounting.journal import Journal, list_runs
 from solvent.ml.submitter.accounting.task_names import read_note, read_notes, read_record, write_note
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
+from solvent.ml.submitter.train_call.reuse.seeds import CHOSEN_SEEDS
 from solvent.ml.submitter.train_call.user_objects import ROOTS_PREFIX, digest_weight_roots, digest_weights
 from solvent.runtime.pallets import tasks
 
@@ -197,6 +199,8 @@ class RecordingSeed:
     is_named: bool
     offset: int = 0
     """What a loop's later call adds to its first call's seed."""
+    position: int = 0
+    """Where in the seed's stream a trainer's batches begin."""
 
     @classmethod
     def choose(cls, model: nn.Module, start_weights: str, name: str | None, user_seed: int | None) -> RecordingSeed:
@@ -207,13 +211,19 @@ class RecordingSeed:
         shapes = [(tensor_name, tuple(tensor.shape)) for tensor_name, tensor in model.named_parameters()]
         key = hashlib.blake2b(repr((shapes, start_weights)).encode(), digest_size=16).hexdigest()
         offset = 0 if start_weights == FIRST_CALL else int(key, 16)
+        position = 0
         if user_seed is not None:
             value = (user_seed + offset) % SEED_MODULUS
         elif earlier_runs := list_recorded_runs(key, name):
             value = int(earlier_runs[0].extras["seed"])
+            position = read_position(earlier_runs[0])
         else:
             value = (torch.initial_seed() + offset) % SEED_MODULUS
-        return cls(key, value, is_named=name is not None, offset=offset)
+        return cls(key, value, is_named=name is not None, offset=offset, position=position)
+
+    def following(self, loop: LibraryLoop) -> RecordingSeed:
+        """Return this seed at the position where a trainer's own call would begin, if the script has set it."""
+        return replace(self, position=loop.find_position(self.value)) if self.value < CHOSEN_SEEDS else self
 
     @property
     def first(self) -> int:
@@ -223,7 +233,25 @@ class RecordingSeed:
     @property
     def extras(self) -> dict[str, str]:
         """The entries for the run's journal."""
-        return {"recording": self.key, "seed": str(self.value), "named": "yes" if self.is_named else ""}
+        named = "yes" if self.is_named else ""
+        return {"recording": self.key, "seed": str(self.value), "position": str(self.position), "named": named}
+
+    def list_earlier_positions(self, name: str | None) -> list[int]:
+        """Return the other positions from which this training may have been paid for.
+
+        A notebook's cell that runs again finds the generator further on. Each position costs a compilation, so these
+        are only the latest run's, and the start of the stream, where runs without a stored position began.
+        """
+        runs = [journal for journal in list_recorded_runs(self.key, name) if int(journal.extras["seed"]) == self.value]
+        latest = sorted(runs, key=lambda journal: journal.created)[-1:]
+        unmarked = [journal for journal in runs if "position" not in journal.extras]
+        positions = dict.fromkeys(read_position(journal) for journal in (*latest, *unmarked))
+        return [position for position in positions if position != self.position]
+
+
+def read_position(journal: Journal) -> int:
+    """Return the `RecordingSeed.position` of a run."""
+    return int(journal.extras.get("position", 0))
 
 
 def list_recorded_runs(key: str, name: str | None) -> list[Journal]:

@@ -107,11 +107,15 @@ def build_adapter(
 
 
 def _open_paid(adapter: Adapter) -> tuple[Run, UserObjects]:
-    # 2. Describe. A repeated call records the same batches, because it has the first call's seed.
-    objects = adapter.describe()
+    for seed in (*adapter.list_earlier_seeds(), adapter.call.seed):
+        # 2. Describe. A repeated call records the same batches, because it has the first call's seed.
+        adapter.call.seed = seed
+        objects = adapter.describe()
 
-    # 3. Compile and identify.
-    requested = _identify(adapter, objects)
+        # 3. Compile and identify.
+        requested = _identify(adapter, objects)
+        if requested.is_paid:
+            break
     if adapter.question and not requested.is_paid:
         raise InvalidRequest(adapter.question)
     if not requested.is_paid:

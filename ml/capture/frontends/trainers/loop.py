@@ -60,6 +60,7 @@ from solvent.ml.capture.frontends.trainers.part_ends import BeforeSave, PartEnds
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
 from solvent.ml.capture.frontends.trainers.step_reports import Reports, split_by_batch
 from solvent.ml.capture.frontends.trainers.stop_history import StopHistory
+from solvent.ml.capture.frontends.trainers.stream_positions import find_position
 from solvent.ml.capture.frontends.trainers.variables import keeping_generators
 from solvent.ml.capture.host.garbage import collecting_only_new_objects
 from solvent.ml.capture.trace.program_size import may_be_too_long
@@ -121,6 +122,10 @@ class LibraryLoop(Library):
     """The seed that the library has, by default or from the user; None if it has none."""
     seed = 0
     """The seed of the batches, unless `record` is given one."""
+    continues_stream = False
+    """Whether the library shuffles from wherever the script has left PyTorch's generator."""
+    position = 0
+    """Where in the seed's stream the batches begin."""
     order_seed: int | None = None
     """The seed of a sampler that starts each call with the same order, if that is not ``seed``."""
     checkpoint: Any = None
@@ -304,7 +309,7 @@ class LibraryLoop(Library):
                 stack.enter_context(_keeping_training_flags(self.model))
                 stack.enter_context(keeping_parameter_hooks(self.model))
                 stack.enter_context(seeded(self.seed))  # which restores the script's own stream afterwards
-            stack.enter_context(self._streams.of_loop(self.seed, is_quiet))
+            stack.enter_context(self._streams.of_loop(self.seed, is_quiet, self.position))
             return self._fit(step, is_quiet)
 
     # -- Checkpoints --------------------------------------------------------------------------------------------------
@@ -341,8 +346,18 @@ class LibraryLoop(Library):
         """Return a context in which the library's samplers take this seed for their `own_seed`."""
         return nullcontext()
 
+    def find_position(self, seed: int) -> int:
+        """Return where in this seed's stream the library's own call would begin now."""
+        return find_position(seed) if self.continues_stream else 0
+
+    def skip_draws(self) -> None:
+        """Advance PyTorch's generator as the recorded loop would, for a call that does not replay it."""
+        self._streams.advance_script()
+
     @collecting_only_new_objects()
-    def record(self, seed: int | None = None, order_seed: int | None = None, **settings: Any) -> TrainingConfig:
+    def record(
+        self, seed: int | None = None, order_seed: int | None = None, position: int = 0, **settings: Any
+    ) -> TrainingConfig:
         """Observe the loop in a dry run, and return the training that it does. The trainer is left as it was.
 
         :param settings: further fields of `TrainingConfig`.
@@ -351,6 +366,7 @@ class LibraryLoop(Library):
         """
         self.validate()
         self.order_seed = order_seed
+        self.position = position
         if seed is not None:
             self.seed = seed
         self._numbers = {}

@@ -4,11 +4,11 @@ The dry run has no callbacks and no evaluation. If these drew from the loop's st
 augment differently, and its batches could not be compared with the recorded ones. So where the loop evaluates, every
 run takes only the draws of the evaluation's loaders from its stream, as the library's own loop does.
 
-The loop's stream starts from the seed, not from the script's state: a restarted script may have drawn more or less by
-then, and other batches would be another training to pay for.
+The loop's stream starts from a seed and a position in PyTorch's stream, not from the script's state. So a journal can
+keep it: a restarted script may have drawn more or less by then, and other batches would be another training to pay for.
 
 Afterwards each of PyTorch's generators has advanced as far as with a single stream. A script may draw the data of its
-next call from it.
+next call from it. A run that fails advances nothing, so that the repeated call has the same batches.
 
 A callback's draws would only make the library take another, equally random order. Seeding is different: it can make
 every epoch alike. So a seed reaches the loop's stream too, and the batches then show whether they depend on it.
@@ -20,20 +20,19 @@ import random
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any
 
 import numpy as np
 import torch
 from torch import Tensor
 
+from solvent.ml.capture.frontends.trainers.stream_positions import count_words, skip_words
 from solvent.ml.patching import assigning
 from solvent.ml.samples.global_generators import GeneratorStates
 from solvent.ml.samples.recording import seeded
 from solvent.ml.turns import suspended_by
 
-SEARCHED_WORDS = (2**6, 2**12, 2**18, 2**24)
-"""How far a generator's stream is searched for a later state, in turn."""
 SEEDING = ((0, torch, "manual_seed"), (0, torch.random, "manual_seed"), (1, np.random, "seed"), (2, random, "seed"))
 """The functions that seed a global generator, each with that generator's position in a state."""
 RESTORING = ((0, torch, "set_rng_state"), (1, np.random, "set_state"), (2, random, "setstate"))
@@ -62,22 +61,32 @@ class RandomStreams:
         """The latest hook that has seeded a generator of the running loop."""
 
     @contextmanager
-    def of_loop(self, seed: int, is_quiet: bool) -> Iterator[None]:
-        """Draw from the loop's stream in this block, from its start. A quiet run does not advance the script's."""
+    def of_loop(self, seed: int, is_quiet: bool, position: int = 0) -> Iterator[None]:
+        """Draw from the loop's stream in this block, from a ``position``. A quiet run does not advance the script's."""
         self._is_quiet = is_quiet
+        self._owed_words.clear()
         self._reached.clear()
         self.seeder = ""
-        self._script_state = GeneratorStates.read()
+        self._script_state = before = GeneratorStates.read()
         try:
             with seeded(seed), suspended_by(self.of_script):
-                self._loop_start = torch.get_rng_state()
+                self._loop_start = _state_at(seed, position)
+                torch.default_generator.set_state(self._loop_start)
                 yield
                 self._note_loop_draws()
+        except BaseException:
+            self._script_state = before
+            raise
         finally:
             self._script_state.restore()
             self._script_state = None
-            while self._owed_words:
-                _skip_words(*self._owed_words.popitem())
+        if not is_quiet:
+            self.advance_script()
+
+    def advance_script(self) -> None:
+        """Advance the script's generators as far as the latest run has drawn from them."""
+        while self._owed_words:
+            skip_words(*self._owed_words.popitem())
 
     def align(self, mark: Hashable) -> None:
         """Give the loop's stream the state that it had when the first run reached this ``mark``. Once in each run.
@@ -135,7 +144,7 @@ class RandomStreams:
         with assigning(self, borrowed=list(states)):
             yield
         for generator, state in states.items():
-            self._owed_words[generator] += _count_words(state, generator.get_state())
+            self._owed_words[generator] += count_words(state, generator.get_state())
 
     @contextmanager
     def anticipating(self, generators: Iterable[torch.Generator]) -> Iterator[None]:
@@ -144,37 +153,21 @@ class RandomStreams:
         yield
         if not self._is_quiet:
             for generator, state in states.items():
-                self._owed_words[generator] -= _count_words(state, generator.get_state())
+                self._owed_words[generator] -= count_words(state, generator.get_state())
 
     def _switch_to_loop(self, state: GeneratorStates) -> None:
         state.restore()
         self._loop_start = state.cpu
 
     def _note_loop_draws(self) -> None:
-        if not self._is_quiet:
-            self._owed_words[torch.default_generator] += _count_words(self._loop_start, torch.get_rng_state())
+        self._owed_words[torch.default_generator] += count_words(self._loop_start, torch.get_rng_state())
 
 
-def _count_words(before: Tensor, after: Tensor) -> int:
-    """Return how many 32-bit words a CPU generator has drawn between two states; 0 if it was seeded meanwhile."""
-    if torch.equal(before, after):
-        return 0
-    next_words = draw_words(torch.Generator().set_state(after), 4)
-    for count in SEARCHED_WORDS:
-        offset = draw_words(torch.Generator().set_state(before), count).find(next_words)
-        if offset >= 0:
-            return offset // 4
-    return 0
-
-
-def _skip_words(generator: torch.Generator, count: int) -> None:
-    for start in range(0, count, SEARCHED_WORDS[-1]):
-        draw_words(generator, min(count - start, SEARCHED_WORDS[-1]))
-
-
-def draw_words(generator: torch.Generator, count: int) -> bytes:
-    """Return the next 32-bit words of a CPU generator."""
-    return torch.empty(count, dtype=torch.int32, device="cpu").random_(generator=generator).numpy().tobytes()
+@lru_cache(maxsize=1)
+def _state_at(seed: int, position: int) -> Tensor:
+    generator = torch.Generator().manual_seed(seed)
+    skip_words(generator, position)
+    return generator.get_state()
 
 
 def _is_same_state(first: Any, second: Any) -> bool:

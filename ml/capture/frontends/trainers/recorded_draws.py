@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 import torch
 
-from solvent.ml.capture.frontends.trainers.random_streams import draw_words
+from solvent.ml.capture.frontends.trainers.stream_positions import draw_words
 from solvent.ml.samples.global_generators import GeneratorText, list_generator_texts
 
 LOADER_WORDS = 8

@@ -75,7 +75,7 @@ def from_loop(
     if local:
         warn(f"A task file only trains, without {', '.join(local)}. To run them too, {SCRIPT}.")
     with exposing_scales(loop.model):
-        config = loop.record(**settings)
+        config = loop.record(position=loop.find_position(loop.seed), **settings)
     for name in OF_THE_TRAINER:
         value = names.get(name)
         repeats_trainer = name == "CLIP_NORM" and value == config.clip_norm

@@ -11,7 +11,7 @@ import hashlib
 
 import torch
 
-from solvent.ml.capture.frontends.trainers.random_streams import draw_words
+from solvent.ml.capture.frontends.trainers.stream_positions import draw_words
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.train_call.reuse.fingerprint import Fingerprint, digest_draws
 from solvent.ml.submitter.train_call.user_objects import UserObjects

@@ -33,7 +33,7 @@ from solvent.ml.submitter.train_call.compilation import read_tried_format
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.local.call import TRAINED_LOCALLY, LocalCall
 from solvent.ml.submitter.train_call.local.parts import LocalParts
-from solvent.ml.submitter.train_call.model_origin import forgetting_loads_on_error
+from solvent.ml.submitter.train_call.model_origin import RecordingSeed, forgetting_loads_on_error
 from solvent.ml.submitter.train_call.trainers.deleted_states import restore_state
 from solvent.ml.submitter.train_call.trainers.kept_states import KeptStates
 from solvent.ml.submitter.train_call.trainers.replayed_weights import ReplayedWeights
@@ -105,6 +105,7 @@ class TrainerAdapter(Adapter):
     def restore(self) -> Resumed | Completed | None:
         loop = self._loop
         checkpoint = loop.find_checkpoint()
+        self.call.seed = self.call.seed.following(loop)
         if checkpoint is None:
             self._adopt_seed()
             return None
@@ -167,7 +168,11 @@ class TrainerAdapter(Adapter):
         """Record the loop in a dry run. It begins with `LibraryLoop.validate`, which checks settings and callbacks."""
         first_seed = self.call.seed.first
         seed = first_seed if self.call.has_checkpoint else self.call.seed.value
-        return UserObjects(self._loop.record(seed, first_seed, **self._settings))
+        return UserObjects(self._loop.record(seed, first_seed, self.call.seed.position, **self._settings))
+
+    def list_earlier_seeds(self) -> list[RecordingSeed]:
+        call = self.paying_call
+        return [replace(call.seed, position=position) for position in call.seed.list_earlier_positions(call.own_name)]
 
     def read_stops(self) -> LoopStops:
         loop = self._loop

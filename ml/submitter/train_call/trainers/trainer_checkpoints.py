@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from functools import partial
 from operator import eq
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from solvent.keys import account_of
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
@@ -25,7 +25,7 @@ from solvent.ml.submitter.accounting.journal import Journal, list_runs, read_pla
 from solvent.ml.submitter.plan import Stops
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall
-from solvent.ml.submitter.train_call.model_origin import has_optimizer_state, read_checkpoint_digests
+from solvent.ml.submitter.train_call.model_origin import has_optimizer_state, read_checkpoint_digests, read_position
 from solvent.ml.submitter.train_call.open_run import refuse_other_stops, reopen
 from solvent.ml.submitter.train_call.optimizer_state import (
     digest_optimizer_roots,
@@ -44,6 +44,13 @@ SCRIPT = "script"
 """The journal key of the digests of the script, in a run that began at a checkpoint."""
 SCRIPT_SEED = "script_seed"
 """The journal key of the seed under which that script was recorded."""
+SCRIPT_POSITION = "script_position"
+"""The journal key of the position in that seed's stream."""
+
+
+class _ScriptSeed(NamedTuple):
+    value: int
+    position: int
 
 
 @dataclass(frozen=True)
@@ -78,8 +85,11 @@ class _Candidate:
     """Whether the optimizer state at that point has a digest."""
 
     @property
-    def script_seed(self) -> int:
-        return int(self.journal.extras.get(SCRIPT_SEED, self.journal.extras["seed"]))
+    def script_seed(self) -> _ScriptSeed:
+        extras = self.journal.extras
+        if SCRIPT_SEED in extras:
+            return _ScriptSeed(int(extras[SCRIPT_SEED]), int(extras.get(SCRIPT_POSITION, 0)))
+        return _ScriptSeed(int(extras["seed"]), read_position(self.journal))
 
     @property
     def first_task(self) -> bytes:
@@ -108,7 +118,7 @@ class InterruptedRuns:
         self._call = call
         self._loop = loop
         self._candidates = list(_list_candidates(call))
-        self._seed = self._candidates[0].script_seed if self._candidates else call.seed.first
+        self._seed = self._candidates[0].script_seed if self._candidates else _ScriptSeed(call.seed.first, 0)
         seeds = {self._seed, *(candidate.script_seed for candidate in self._candidates)}
         self.has_candidates = bool(self._candidates)
         self._scripts = {
@@ -156,7 +166,8 @@ class InterruptedRuns:
     def extras(self) -> dict[str, str]:
         """The journal entries by which a new run from this checkpoint is found when it is interrupted in turn."""
         digests = self._scripts[self._seed]
-        return {SCRIPT: " ".join(sorted(digests)), SCRIPT_SEED: str(self._seed)}
+        seed, position = self._seed
+        return {SCRIPT: " ".join(sorted(digests)), SCRIPT_SEED: str(seed), SCRIPT_POSITION: str(position)}
 
 
 def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
@@ -185,7 +196,7 @@ def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
 
 
 def _identify_script(
-    call: TrainingCall, loop: LibraryLoop, seed: int, settings: Mapping[str, Any], has_parts: bool
+    call: TrainingCall, loop: LibraryLoop, seed: _ScriptSeed, settings: Mapping[str, Any], has_parts: bool
 ) -> set[str]:
     """Return the digests of what the loop trains without its checkpoint; none if it has one part or is refused.
 
@@ -195,11 +206,11 @@ def _identify_script(
     loop.checkpoint = None
     try:
         with without_state(loop.optimizer):
-            config = loop.record(seed, call.seed.first, **settings)
+            config = loop.record(seed.value, call.seed.first, seed.position, **settings)
             if len(loop.stops) <= 1 and not has_parts:
                 return set()
             objects = UserObjects(config).with_initial(build_placeholder_init(unwrap(call.model)))
-            bundle = objects.compile_quietly(call.folder / f"script-{seed}")
+            bundle = objects.compile_quietly(call.folder / f"script-{seed.value}-{seed.position}")
             account = account_of(call.payer.secret_key)
             fingerprint = take_fingerprint(objects, account, call.payer.request, bundle, None, call.origin.weights)
             return _digest_script(fingerprint)

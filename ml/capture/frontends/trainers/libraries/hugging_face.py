@@ -142,14 +142,16 @@ class TransformersLoop(LibraryLoop):
     def replacing_seed(self, seed: int) -> AbstractContextManager[object]:
         return assigning(self.trainer.args, seed=seed)
 
-    def record(self, seed: int | None = None, order_seed: int | None = None, **settings: Any) -> TrainingConfig:
+    def record(
+        self, seed: int | None = None, order_seed: int | None = None, position: int = 0, **settings: Any
+    ) -> TrainingConfig:
         processor = self.trainer.processing_class
         # `Trainer.train` begins with this, and a dry run would undo it. The loss may read these token ids, and the
         # task fixes the configuration that has them.
         if isinstance(processor, PreTrainedTokenizerBase | ProcessorMixin) and hasattr(self.trainer.model, "config"):
             align_special_tokens(self.trainer.model, processor)
         settings |= {"processor": find_processor(self.trainer), "has_reports": True}
-        record = functools.partial(super().record, seed, order_seed, **settings)
+        record = functools.partial(super().record, seed, order_seed, position, **settings)
         self._records_accumulation = False
         try:
             return record()

@@ -85,6 +85,7 @@ class LightningLoop(LibraryLoop):
     """The loop of ``trainer.fit(module, *data, **keywords)``. Mutable. ``library`` is Lightning, by either name."""
 
     loop_name = "trainer.fit()"
+    continues_stream = True
     stop_setting = "ModelCheckpoint(every_n_train_steps=N, save_top_k=-1)"
 
     def __init__(
