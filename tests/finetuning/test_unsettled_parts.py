@@ -116,7 +116,7 @@ def test_parts_wait_for_each_other_if_no_worker_supports_a_cut_part(notebook: No
         return find_supporting(client, role, version) if version == 1 else []
 
     with mock.patch.object(market, "find_supporting", find_earliest):
-        solvent.train(make(tmp_path / "ours", **BEST), **notebook.terms)
+        solvent.train(make(tmp_path / "ours", **BEST), **with_request(notebook, assurance="sampled"))
     assert [bool(spec.base) for spec in notebook.tasks.values()] == [False, True, True]
 
 
