@@ -25,7 +25,7 @@ from solvent.cli.node.workers import WORKERS, require_workers, worker_arguments
 from solvent.cli.node_packages import require_node
 from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import UserPath
-from solvent.cli.processes import INTERRUPTED, ChildProcesses, interrupt
+from solvent.cli.processes import INTERRUPTED, Child, ChildProcesses, interrupt
 from solvent.cli.service import outlive_log_reader
 from solvent.client import Client, ClientError
 from solvent.known_networks import confirm_network
@@ -40,6 +40,8 @@ from solvent.runtime.releases.versions import newest_version
 
 STATUS_SECONDS = 5.0
 START_SECONDS = 120.0
+FAREWELL_LINES = 200
+"""How many of the last lines in a worker's log are searched for what it has at stake."""
 LEAVE_SECONDS = 20.0
 """How long a worker may take to stop. It waits for a block with its last call, which takes two slots or more."""
 FULL = "rpc"
@@ -436,7 +438,16 @@ def _stop_workers(children: ChildProcesses) -> None:
     for role in roles:
         children.children[role].signal(signal.SIGTERM)
     for role in roles:
+        child = children.children[role]
         children.stop(role, LEAVE_SECONDS)
+        _repeat_farewell(child)
+
+
+def _repeat_farewell(worker: Child) -> None:
+    """Print what a stopped worker has last logged about switching off."""
+    for line in worker.tail(FAREWELL_LINES).rpartition(" started ")[2].splitlines():
+        if " switching off " in line[:40]:
+            say(line)
 
 
 def _welcome(folder: Path, members: list[Member], genesis_hash: bytes, workers: bool) -> None:

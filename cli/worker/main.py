@@ -44,7 +44,7 @@ from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
     from solvent.ml.workers.registration import Offer
-    from solvent.ml.workers.service.session import Session, Worker
+    from solvent.ml.workers.service.session import Session
     from solvent.ml.workers.telemetry.event_log import EventLog
 
 
@@ -61,7 +61,8 @@ def command() -> None:
     solvent worker check --from @solver.key          check the setup, paying nothing
     solvent worker solver --from @solver.key         run with the mnemonic in solver.key
     solvent worker verifier --config verifier.toml   read options from a TOML file
-    solvent worker status 5F...                      show whether it gets work, or why not
+    solvent worker status 5F...                      show whether it gets work, and may be switched off
+    solvent worker finish                            finish the open jobs, and then stop
     solvent worker earnings 5F...                    show earnings, fees and penalties
     solvent worker leave --from @solver.key          stop taking tasks and unbond
 
@@ -229,7 +230,8 @@ _offer_options = combine(
         "--no-rejoin",
         is_flag=True,
         help="If `solvent worker leave` is used while this worker runs, idle instead of exiting, and take no new task "
-        "after a restart. For supervisors that restart every process, such as Docker.",
+        "after a restart. Also idle after `solvent worker finish`. For supervisors that restart every process, such as "
+        "Docker.",
     ),
 )
 
@@ -434,7 +436,9 @@ def earnings(account: bytes, url: str, as_json: bool) -> None:
 )
 @JSON
 def status(account: bytes, url: str, as_json: bool, work_dir: Path | None = None) -> None:
-    """Show whether ACCOUNT can be drawn for work, and why not.
+    """Show whether ACCOUNT can be drawn for work, and whether its machine may be switched off.
+
+    With open work, it shows what is at stake, and by when the machine must be back.
 
     Also shows its net earnings, its open tasks, why it was not drawn for recent tasks, its recent fines, and when
     unbonded SOLV can be withdrawn. On the worker's machine it also shows local problems, even without a node.
@@ -457,6 +461,22 @@ def status(account: bytes, url: str, as_json: bool, work_dir: Path | None = None
         print_json(document)
     else:
         print_status(document)
+
+
+@command.command()
+@click.option(
+    "--work-dir",
+    type=UserPath(file_okay=False),
+    help="Tell the workers that run with this --work-dir. Default: ~/.local/share/solvent/workers.",
+)
+def finish(work_dir: Path | None) -> None:
+    """Tell this machine's workers to take no new work, and to stop once their open work has ended.
+
+    Their bonds stay, and they take work again when they are restarted. To withdraw a bond, use `solvent worker leave`.
+    """
+    from solvent.cli.worker.stopping import finish_workers
+
+    finish_workers(work_dir or default_work_dir())
 
 
 @command.command()
@@ -490,9 +510,11 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     """Run a worker until it is stopped. Logs the error and exits if it cannot continue."""
     refuse_windows()
     from solvent.caching import CachingClient
+    from solvent.cli.worker.stopping import Farewell, idle_after_finishing
     from solvent.client import Client
     from solvent.ml.adversaries.silence import with_silence
     from solvent.ml.workers.migrations import migrate_folder
+    from solvent.ml.workers.outage.finishing import clear_finishing
     from solvent.ml.workers.resources.limits import Limits, default_memory, hold_memory, usable_disk
     from solvent.ml.workers.service.departure import idle_while_departed
     from solvent.ml.workers.service.jobs import ThreadedJobs
@@ -520,6 +542,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
         cluster = open_cluster(options, f"{role}/{account}", log)
         machine_lock = MachineLock(role, account, options["url"])  # development chains share their accounts
         with claim_folder(folder), cluster.running() if cluster else nullcontext():
+            clear_finishing(folder)
             client = CachingClient(Client(options["url"]))
             reach = take_url_policy(options)
             session = Session(
@@ -550,17 +573,20 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
 
                 port = serve_metrics(session, role, options["metrics_port"], options["metrics_host"], monitor)
                 log.event("metrics_served", port=port)
+            farewell = Farewell(worker, role, client)
             with monitor.running(), closing(machine_lock):
                 # Jobs may take longer to stop than a supervisor waits, so the worker leaves the draw first.
                 run(
                     worker,
                     options["patience"],
-                    on_stop=partial(_leave_draw, worker),
+                    on_stop=farewell.begin,
                     must_wait=NodeWait(session, client, role).must_wait,
                     on_start=partial(migrate_folder, session),
                 )
+                farewell.end()
             if options.get("no_rejoin"):
                 idle_while_departed(session)
+                idle_after_finishing(session)
     except (SolventError, OSError) as error:
         _fail(error, log, stopped, bool(options.get("no_rejoin")))
     log.event("stopped")
@@ -578,13 +604,6 @@ def _fail(error: Exception, log: EventLog, stopped: Callable[[], bool], is_alway
     while is_always_restarted and not stopped():
         time.sleep(POLL_SECONDS)
     sys.exit(EXIT_STATUS)
-
-
-def _leave_draw(worker: Worker) -> None:
-    try:
-        worker.leave()
-    except SolventError as error:  # the node is away, or the proxy key was revoked
-        worker.session.log.warn("left_unannounced", error=str(error))
 
 
 def _list_excesses(options: dict[str, Any]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""``solvent worker status``: whether a worker can be drawn, its open tasks, and when its bond can be withdrawn."""
+"""``solvent worker status``: whether a worker can be drawn, its open tasks, and whether it may be switched off."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from solvent.cli.worker.obstacles import list_fines, print_fines, print_processe
 from solvent.client import Client
 from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_balance
+from solvent.ml.workers.outage.switching_off import fetch_outlook
 from solvent.rpc.views.eligibility import Eligibility
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system, workers
@@ -93,6 +94,7 @@ def status_document(client: Client, account: bytes, processes: Sequence[dict[str
         "indexedFrom": read_indexed_from(told),
         "processes": list(processes),
         "fines": list_fines(client, account, processes),
+        "switchOff": fetch_outlook(client, account).document(),
         "roles": [
             {
                 "role": eligibility.worker.role,
@@ -157,3 +159,8 @@ def print_status(document: dict[str, Any]) -> None:
             say(f"{amount} of its bond can be withdrawn from {chunk['free']}: run `solvent worker leave` then.")
     print_processes(document["processes"])
     print_fines(document["fines"])
+    say("")
+    for line in document["switchOff"]["text"]:
+        say(line)
+    if document["switchOff"]["obligations"]:
+        say("To let running workers finish and then stop, run `solvent worker finish` on their machine.")

@@ -10,6 +10,7 @@ from solvent.default_bonds import choose_default_bond
 from solvent.errors import ExtrinsicExpired, InsufficientBalance, SubmissionRefused, WaitTimedOut
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.ml.exact.speed import promise_speed
+from solvent.ml.workers.outage.finishing import is_finishing
 from solvent.ml.workers.resources.compute import Supply
 from solvent.ml.workers.resources.limits import UNLIKELY_REACHED, Limits
 from solvent.ml.workers.service.departure import record_departure
@@ -351,7 +352,12 @@ def refresh_registration(session: Session, role: str, offer: Offer) -> tuple[byt
     their earnings."""
     _watch_cap(session)
     renew_when_due(session, role)  # first, since the calls below may be outbid or unaffordable
-    record = _register_or_continue(session, role, offer)
+    try:
+        record = _register_or_continue(session, role, offer)
+    except HasLeft:
+        for task_id in session.metrics.note_jobs(()):
+            report_end(session, task_id)
+        raise
     session.metrics.record = record
     # A task that has waited a week for verifiers locks no stake, but pays only if its claims are still defended.
     jobs = (*record.jobs, *(session.chain.read(proofs.UNSTAKED, (session.account, role)) or ()))
@@ -367,6 +373,9 @@ def _register_or_continue(session: Session, role: str, offer: Offer) -> Worker:
     """Ensure the registration. A worker with jobs goes on if it cannot pay for that, or finds no room for it in the
     pool or in blocks: its duties need no money, and have their own share of both."""
     try:
+        if is_finishing(session.folder):
+            pause(session, role)  # first, so that no job can follow the last one
+            offer = replace(offer, capacity=0)
         record = ensure_registered(session, role, offer)
     except (SubmissionRefused, WaitTimedOut, ExtrinsicExpired) as error:
         current: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
@@ -392,8 +401,11 @@ def _watch_cap(session: Session) -> None:
     session.metrics.cap_is_near = is_near
 
 
-def report_end(session: Session, task_id: bytes) -> None:
-    """Log the end of this worker's job on a task: the status, and the earnings and slashes since the last report."""
+def report_end(session: Session, task_id: bytes, had_job: bool = True) -> None:
+    """Log the end of this worker's job on a task: the status, and the earnings and slashes since the last report.
+
+    Without a job, it logs only a gain or a loss. The task's record lacks jackpots, so "nothing" could be wrong.
+    """
     task: Task | None = session.chain.read(tasks.TASKS, task_id)
     if task is None:
         return
@@ -411,7 +423,8 @@ def report_end(session: Session, task_id: bytes) -> None:
     deadline = session.metrics.compute_deadlines.pop(task_id, 0)
     if fine and session.metrics.lease is not None and session.chain.read(system.CLOCK) < deadline:
         fine["reason"] = presence.FELL_SILENT
-    session.log.event("task_over", task=task_id.hex(), status=task.status, earned=earned, slashed=slashed, **fine)
+    if had_job or earned or slashed:
+        session.log.event("task_over", task=task_id.hex(), status=task.status, earned=earned, slashed=slashed, **fine)
 
 
 def pause(session: Session, role: str) -> None:

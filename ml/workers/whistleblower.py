@@ -28,11 +28,12 @@ from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.duties import Action, Duty, list_profile_checks, list_recheck_actions, list_recheck_duties
 from solvent.ml.workers.expected_reward import History, Records, estimate_income
 from solvent.ml.workers.inputs.private_tasks import can_read, find_readers
+from solvent.ml.workers.outage.finishing import is_finishing
 from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
 from solvent.ml.workers.registration import report_end
 from solvent.ml.workers.service.agenda import Attempts, do_unless, plan_jobs, start_jobs
-from solvent.ml.workers.service.jobs import Work
-from solvent.ml.workers.service.session import Session, read_options
+from solvent.ml.workers.service.jobs import ThreadedJobs, Work
+from solvent.ml.workers.service.session import HasLeft, Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
 from solvent.ml.workers.tolerant.challenges import check_reports
 from solvent.ml.workers.tolerant.profiling import is_profile_in_window, question_profile
@@ -47,6 +48,9 @@ from solvent.runtime.pallets.tasks.speed import speed_in_gas
 from solvent.runtime.pallets.tasks.storage import LIVE, PROFILING
 from solvent.runtime.random_draws import derive_number
 from solvent.runtime.trees import hash_tagged
+
+FINISHING_SECONDS = 2.0
+"""How often a whistleblower that was told to finish looks whether its jobs have ended."""
 
 
 class Whistleblower(HasStrategy):
@@ -86,15 +90,28 @@ class Whistleblower(HasStrategy):
 
     def turn(self) -> bool:
         """Begin to check proofs, and to move in disputes."""
+        jobs = self.session.jobs
+        was_busy = isinstance(jobs, ThreadedJobs) and jobs.is_busy  # a job may place a bond until it ends
         listed, self._records = self._history.read()
         live = {task_id: task for task_id, task in listed.items() if task.status in LIVE}
+        for task_id in self.session.metrics.note_jobs({task_id for task_id, task in live.items() if task.solver}):
+            report_end(self.session, task_id, had_job=False)
+        if is_finishing(self.session.folder):
+            live = {task_id: task for task_id, task in live.items() if self._has_bond(task_id, task)}
+            if not live and not was_busy:
+                raise HasLeft(f"{self.session.address} has no open challenge or bet, and makes no new ones")
+            self.session.wake_timer.within(FINISHING_SECONDS)
         self._forget(self._attempts.update(live))
         self.session.hold(live)
         shuffled = dict(sorted(live.items(), key=self._order))
-        planned = plan_jobs(self.session, shuffled, self._list_duties, self._perform)
-        for task_id in self.session.metrics.note_jobs({task_id for task_id, task in live.items() if task.solver}):
-            report_end(self.session, task_id)
-        return start_jobs(self.session.jobs, planned)
+        return start_jobs(jobs, plan_jobs(self.session, shuffled, self._list_duties, self._perform))
+
+    def _has_bond(self, task_id: bytes, task: Task) -> bool:
+        """Return whether this account has an open challenge, dispute or bet in a task."""
+        if task.status == PROFILING:
+            return has_challenges(self.session, task_id)
+        board: Board | None = self.session.chain.read(proofs.AUDITS, task_id) if task.status in LIVE_STATUSES else None
+        return board is not None and self._is_involved(task_id, board)
 
     def _list_duties(self, entry: TaskEntry) -> list[Duty]:
         """Reserve room for a task in which an earlier process has left a stake, and return the task's duties."""

@@ -78,7 +78,8 @@ class Transport:
         for node in self.failover.nodes:
             if node.proxy is not None:
                 return node.proxy.failure(self.url, reason)
-        return NodeUnreachable(f"no node answers at {self.url} ({reason}); check the URL, or {START_A_CHAIN}")
+        advice = f"if the node is still starting, wait for it; otherwise check the URL, or {START_A_CHAIN}"
+        return NodeUnreachable(f"no node answers at {self.url} ({reason}); {advice}")
 
     def retry(self, attempt: Callable[[], T]) -> T:
         """Run ``attempt``. If its node is unreachable, try the others, and retry for up to ``patience`` seconds.

@@ -109,7 +109,7 @@ class Waiter:
                 raise
             if self._is_usurped(Sent(submitted), searched):
                 raise ExtrinsicUsurped(
-                    f"another extrinsic was finalized with nonce {submitted.nonce}; submit the call again"
+                    f"another extrinsic was finalized with nonce {submitted.nonce}, so this one was dropped at no cost"
                 ) from None
 
     def _is_usurped(self, sent: Sent, searched: set[bytes]) -> bool:

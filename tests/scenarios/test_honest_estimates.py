@@ -254,7 +254,8 @@ def test_a_task_waits_for_the_pool_of_its_estimate_and_says_so(has_proof: bool) 
         wanted = "3,750" if has_proof else "2,500"
         assert (
             str(snapshot)
-            == f"waiting for verifiers with {wanted} SOLV of stake (those that can audit it have 1,000 SOLV)"
+            == f"waiting for verifiers with {wanted} SOLV of stake (those that are free to audit it now have "
+            "1,000 SOLV; busy and paused ones do not count)"
         )
         assert proofs.POOLS.get(market.state, order.task) is None
 

@@ -17,7 +17,8 @@ from solvent.runtime.state import State
 
 def describe_shortage(stake: int, required: int) -> str:
     """Describe a pool of verifiers that has less ``stake`` than its task has ``required``."""
-    return f"verifiers with {show_amount(required, 'up')} of stake (those that can audit it have {show_amount(stake)})"
+    available = f"those that are free to audit it now have {show_amount(stake)}; busy and paused ones do not count"
+    return f"verifiers with {show_amount(required, 'up')} of stake ({available})"
 
 
 def do_all_workers_support(client: Client, version: int) -> bool:

@@ -89,6 +89,8 @@ class Snapshot:
     """The workers that the task is waiting for, and that seem to be offline."""
     missing_receipts: MissingReceipts | None = None
     """Who has yet to store its data, before any worker is drawn."""
+    has_only_demands: bool = False
+    """Whether its status is ``disputed`` only because a checkpoint is demanded."""
 
     def count_updates(self, steps: int) -> int:
         """Return the number of optimizer updates in the task's first ``steps``."""
@@ -150,6 +152,8 @@ class Snapshot:
             return f"waiting for {self.missing_receipts}"
         if self.shortage:
             return f"waiting for {self.shortage}"
+        if self.has_only_demands:
+            return "waiting for a demanded checkpoint"
         if status in (PROVED, AUDITING) and self.board is not None:
             return _describe_audits(self.board)
         if status == TRAINING and self.step == self.task.spec.steps:
@@ -224,6 +228,7 @@ def take_snapshot(client: Client, task_id: bytes, at: bytes | None = None) -> Sn
         rules=runtime_version,
         seconds_left=_read_seconds_left(client, _find_deadline(task, board, demand), at),
         is_demanded=demand is not None,
+        has_only_demands=task.status == DISPUTED and client.read(disputes.LINES, task_id, at) is None,
         min_speed=_read_min_speed(client, task_id, task, runtime_version, at),
         shortage=_read_verifier_shortage(client, task_id, task, board, at),
         declines=read_declines(client, task_id, task, at),

@@ -180,4 +180,10 @@ class ThreadedJobs:
         self._failures[task_id] = _Failure(message, pause, time.monotonic() + pause)
         self._wake_timer.within(pause)
         if previous is None or previous.message != message:
-            self._log.warn("refused", task=task_id[:32].hex(), error=message)
+            task = name_task(task_id)
+            self._log.warn("refused", **({"task": task} if task else {}), error=message)
+
+
+def name_task(job: bytes) -> str:
+    """Return the id of a job's task in hex; empty for a job without a task, such as the lease's renewal."""
+    return job[:32].hex() if len(job) >= 32 else ""

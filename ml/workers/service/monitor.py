@@ -21,7 +21,8 @@ from solvent.client import ClientError, RateLimited, RpcFailed
 from solvent.connection.endpoint import logger
 from solvent.connection.failover import NO_PEERS, STALLED, SYNCING, UNREACHABLE, Health, check_health
 from solvent.machine.atomic_files import write_atomically
-from solvent.ml.workers.service.jobs import ThreadedJobs
+from solvent.ml.workers.outage.finishing import is_finishing
+from solvent.ml.workers.service.jobs import ThreadedJobs, name_task
 from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.ml.workers.telemetry.fines import UNKNOWN, Fine, read_fines
@@ -69,6 +70,7 @@ class Monitor:
         self._fines = deque[tuple[Fine, str]](maxlen=KEPT)
         self._health = Health()
         self._is_finalizing = True
+        self._is_finishing = False
         self._unusable: dict[str, str] = {}
         self._block = -1
         """The block up to which fines were reported."""
@@ -154,13 +156,17 @@ class Monitor:
         for url in unusable.keys() - self._unusable.keys():
             log.warn("node_unusable", url=url, reason=unusable[url])
         self._unusable = unusable
+        if not self._is_finishing and is_finishing(self._session.folder):
+            self._is_finishing = True
+            log.event("finishing")
+            self._jobs.wake()
         self._write()
 
     def _find_obstacles(self) -> dict[tuple[str, str], str]:
         node = self._client.failover.current
         metrics = self._session.metrics
         health = self._health
-        details = {(JOB_FAILED, task_id[:32].hex()): message for task_id, message in self._jobs.failures.items()}
+        details = {(JOB_FAILED, name_task(job)): message for job, message in self._jobs.failures.items()}
         if metrics.refusal:
             details[REFUSED, ""] = metrics.refusal
         pause = self._session.compute.supply.pause

@@ -20,7 +20,7 @@ from solvent.caching import CachingClient
 from solvent.client import ExtrinsicExpired, NodeUnreachable, Outcome, SubmissionRefused, WaitTimedOut
 from solvent.connection.outdated_runtime import describe_outdated_runtime
 from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
-from solvent.errors import WouldFail
+from solvent.errors import START_A_CHAIN, WouldFail
 from solvent.extrinsics.sending import send
 from solvent.keys import account_of
 from solvent.machine.file_locks import lock_file
@@ -383,7 +383,11 @@ def run(
             if lost_at is None:
                 lost_at = now
                 session.metrics.node_is_away = True
-                log.warn("node_away", error=str(error), advice="retrying until it answers")
+                log.warn(
+                    "node_away",
+                    error=str(error).removesuffix(f", or {START_A_CHAIN}"),
+                    advice="retrying until it answers",
+                )
             if patience is not None and now - lost_at > patience:
                 raise
             _wait(session, pause, getattr(worker, "turn_offline", lambda: None))

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from solvent.amounts import format_amount, show_amount
+from solvent.runtime.pallets.tasks import OVER
 from solvent.runtime.pallets.workers.presence import FELL_SILENT
 
 BALANCES = frozenset({"bond"})
@@ -32,6 +33,9 @@ SENTENCES: dict[str, str | tuple[str, ...]] = {
     "metrics_served": "Serving metrics on port {port}.",
     "ask_set": "Asking {price} nano-SOLV per gas. Jobs accepted at a time: {capacity}.",
     "paused": "Taking no new jobs.",
+    "finishing": "Told to finish: taking no new work, and stopping once the open work has ended.",
+    "switching_off": "{line}",
+    "finished": "Idle until it is stopped. It takes jobs again when it is restarted.",
     "cap_near": "The proxy key has spent {spent} of its cap of {cap}: {advice}.",
     "left_unannounced": "Cannot tell the chain that this worker stops, so it may still be given jobs: {error}",
     "left_the_market": "Stopping: {reason}",
@@ -206,5 +210,9 @@ def _end_sentence(fields: Mapping[str, object]) -> str:
     if "missed" in fields:
         return "Missed the deadline to {missed} task {task}; fined {slashed}."
     if fields["slashed"]:
-        return "Task {task} is {status}; earned {earned} and was slashed {slashed}."
-    return "Task {task} is {status}; earned {earned}."
+        outcome = "earned {earned} and was slashed {slashed}" if fields["earned"] else "was slashed {slashed}"
+    else:
+        outcome = "earned {earned}" if fields["earned"] else "no pay and no fine"
+    if fields["status"] in OVER:
+        return f"Task {{task}} is {{status}}; {outcome}."
+    return f"Task {{task}} goes on, but this worker's part has ended; {outcome}."

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from solvent.cli.client import presence, query, validator
 from solvent.cli.worker import status as worker_status
+from solvent.ml.workers.outage.switching_off import build_outlook
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
 from tests.rpc.absences import ABSENTEE, lose_validator, silence_worker
@@ -57,8 +58,11 @@ def test_a_chain_without_leases_is_said_not_to_record_its_workers() -> None:
     assert table.endswith("This chain does not record when workers were last seen.")
 
 
-def test_a_workers_status_says_that_it_is_absent_until_it_returns(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_workers_status_says_that_it_is_absent_until_it_returns(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     market = PresenceMarket(solvers=1)
+    monkeypatch.setattr(worker_status, "fetch_outlook", lambda _, who: build_outlook(market.state, who, 0.0))
     solver = silence_worker(market, "solver")
 
     def read_status() -> str:

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.ml.workers.telemetry.messages import SENTENCES
 
@@ -20,6 +21,18 @@ def logged(name: str, fields: dict[str, Any], as_json: bool) -> str:
     stream = io.StringIO()
     EventLog("solver", as_json, stream).event(name, **fields)
     return stream.getvalue()
+
+
+@pytest.mark.parametrize("job", [b"", b"sweep"])
+def test_the_failure_of_a_job_without_a_task_names_none(job: bytes) -> None:
+    def fail() -> bool:
+        raise OSError("no space")
+
+    stream = io.StringIO()
+    jobs = ThreadedJobs(1, EventLog("solver", stream=stream))
+    jobs.run(job, fail)
+    jobs.stop()
+    assert stream.getvalue().endswith(" Cannot continue for now: OSError: no space\n")
 
 
 def test_every_event_with_fields_has_a_sentence() -> None:
@@ -60,6 +73,16 @@ def test_every_event_with_fields_has_a_sentence() -> None:
             "The verdict on task t is fail, with errors in segment 3.",
         ),
         ("move", {"dispute": 1, "number": 2, "bytes": 1500}, "Made move 2 in dispute 1 (1,500 bytes)."),
+        (
+            "task_over",
+            {"task": "t", "status": "pooled", "earned": 0, "slashed": 0},
+            "Task t goes on, but this worker's part has ended; no pay and no fine.",
+        ),
+        (
+            "task_over",
+            {"task": "t", "status": "settled", "earned": 10**9, "slashed": 0},
+            "Task t is settled; earned 1 SOLV.",
+        ),
         ("verdict", {"of": "a program"}, "of=a program"),
     ],
 )
