@@ -11,6 +11,7 @@ from solvent.ml.workers.outage.finishing import ask_to_finish
 from solvent.ml.workers.outage.obligations import list_obligations
 from solvent.ml.workers.service.session import HasLeft
 from solvent.runtime.pallets import balances, workers
+from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account
@@ -69,7 +70,8 @@ def test_nothing_is_lost_before_the_deadline(tmp_path: Path, name: str, duty: st
     market = open_market(tmp_path, is_cheating)
     stop_when(market, name, lambda: any(one.startswith(duty) for one in list_duties(market, name)))
     obligations, owned = list_obligations(market.state, account(name)), count_owned(market, name)
-    market.run(lambda: count_owned(market, name) < owned)
+    move_fees = TOKEN // 100 if (name, duty) == (WHISTLE, "move in dispute") else 0  # it pays for its opponent's too
+    market.run(lambda: count_owned(market, name) < owned - move_fees)
     assert market.chain.chain.number >= obligations[0].deadline
     at_stake = max(one.stake for one in obligations) + sum(one.bond for one in obligations)
     assert owned - count_owned(market, name) <= at_stake

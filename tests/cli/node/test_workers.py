@@ -24,3 +24,5 @@ def test_one_command_runs_a_chain_with_its_workers_and_ctrl_c_ends_them_all() ->
     for role in ("solver", "verifier", "whistleblower"):
         assert any(role in line and "stopped" in line for line in rest.splitlines()), rest
     assert "solver        paused" in rest  # the node still answered
+    for role in ("solver", "verifier", "whistleblower"):
+        assert f"It is safe to switch off this {role}: " in rest

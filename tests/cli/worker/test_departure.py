@@ -7,7 +7,7 @@ from solvent.cli.worker.leave import leave
 from solvent.client import Client
 from solvent.runtime.pallets import workers
 from tests.support.chain import account, secret_key_of
-from tests.support.node import dev_process
+from tests.support.node import dev_process, solvent
 from tests.support.waiting import until
 
 
@@ -41,3 +41,23 @@ def test_with_no_rejoin_a_worker_returns_after_a_stop_but_not_after_leaving(tmp_
         until(lambda: not restarted.running)
         children.start("rejoined", *command)
         until(takes_tasks)
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_with_no_rejoin_a_worker_that_has_finished_idles_and_returns_after_a_restart(tmp_path):
+    with dev_process("--tmp", "--quiet") as (_, url), ChildProcesses(tmp_path) as children:
+        command = ["worker", "solver", "--from", "//Solver", "--url", url, "--work-dir", str(tmp_path), "--no-rejoin"]
+        finish = ["worker", "finish", "--work-dir", str(tmp_path)]
+        first = children.start("first", *command)
+        until(lambda: " registered " in first.tail())
+        assert "Told the solver " in solvent(*finish).stdout
+        until(lambda: "Idle until it is stopped" in first.tail())
+        assert "It is safe to switch off this solver" in first.tail()
+        assert first.running
+        first.stop()
+        too_late = children.start("too_late", *finish)
+        assert too_late.process.wait() == 1
+        assert "no worker is running" in too_late.tail()
+        restarted = children.start("restarted", *command)
+        until(lambda: "Jobs accepted at a time: 4" in restarted.tail())
