@@ -255,7 +255,7 @@ def test_a_task_waits_for_the_pool_of_its_estimate_and_says_so(has_proof: bool) 
         assert (
             str(snapshot)
             == f"waiting for verifiers with {wanted} SOLV of stake (those that are free to audit it now have "
-            "1,000 SOLV; busy and paused ones do not count)"
+            "1,000 SOLV; busy and absent ones do not count)"
         )
         assert proofs.POOLS.get(market.state, order.task) is None
 

@@ -17,7 +17,7 @@ from solvent.runtime.state import State
 
 def describe_shortage(stake: int, required: int) -> str:
     """Describe a pool of verifiers that has less ``stake`` than its task has ``required``."""
-    available = f"those that are free to audit it now have {show_amount(stake)}; busy and paused ones do not count"
+    available = f"those that are free to audit it now have {show_amount(stake)}; busy and absent ones do not count"
     return f"verifiers with {show_amount(required, 'up')} of stake ({available})"
 
 

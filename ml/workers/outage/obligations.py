@@ -115,14 +115,27 @@ class _Reader:
 
     def _list_for_computing(self, task_id: bytes, work: str, deadline: int, fine: int) -> Iterator[Obligation]:
         """Ask the runtime when a worker that never renews its lease again loses a job that it computes."""
-        future = State(self._state)
-        system.CLOCK.put(future, deadline)
-        extended = deadline
-        system.CLOCK.put(future, self._clock + FAR_AHEAD)
-        silence = as_of(self._version, presence.find_silence)(future, self._account, task_id, deadline, True)
-        if silence is not None and silence.replaceable_from is not None and silence.replaceable_from < extended:
-            yield self._oblige(task_id, f"resume the {work} before it is replaced", silence.replaceable_from, fine)
-        yield self._oblige(task_id, f"have finished the {work}", extended, fine)
+        earned = self._find_extension(task_id, 0)  # for past absences, since nobody is overdue at height 0
+        extension = self._find_extension(task_id, deadline)
+        end = deadline + extension
+        find_silence = as_of(self._version, presence.find_silence)
+        silence = find_silence(self._at(self._clock + FAR_AHEAD), self._account, task_id, deadline, True)
+        replaced = min(end, silence.replaceable_from or end) if silence else end
+        is_clock_stopped = extension > earned
+        if replaced < end or is_clock_stopped:
+            yield self._oblige(task_id, f"resume the {work} before it is replaced", replaced, fine)
+        if not is_clock_stopped:
+            yield self._oblige(task_id, f"have finished the {work}", end, fine)
+
+    def _find_extension(self, task_id: bytes, clock: int) -> int:
+        """Return the blocks that the chain would add to a job's deadline at a clock height, without more renewals."""
+        return presence.compute_extension(self._at(clock), self._account, task_id) if self._version >= WEEK_SINCE else 0
+
+    def _at(self, clock: int) -> State:
+        """Return the state with another clock height."""
+        state = State(self._state)
+        system.CLOCK.put(state, clock)
+        return state
 
     def _list_deliveries(self, task_id: bytes, task: Task) -> Iterator[Obligation]:
         """Yield the open demands on this account, among them the one for a model that nobody keeps yet."""

@@ -25,7 +25,7 @@ def run(command: str) -> str:
 
 def add_proxy() -> None:
     """Write the tutorial's ``solver.proxy``, for an account that has tokens."""
-    run("solvent proxy add --from //Alice --kind worker --cap 1000 --out solver.proxy")
+    run("solvent proxy add --from //Alice --kind worker --cap 2500 --out solver.proxy")
 
 
 def session_of(folder: Path) -> Session:

@@ -49,7 +49,7 @@ def test_status_explains_why_a_worker_gets_no_work_and_when_its_funds_unlock(cli
     assert client.submit_and_wait(seed, "workers", workers.SetAsk("solver", 1, 4)).ok
     left = solvent("worker", "leave", "--from", "//Solver", "--url", client.url)
     assert (
-        "The solver takes no more tasks.\nUnbonded the solver's bond.\n2,000 SOLV can be withdrawn from 20"
+        "The solver takes no more tasks.\nUnbonded the solver's bond.\n1,000 SOLV can be withdrawn from 20"
         in left.stdout
     )
     assert "unbonded" in str(status(client)["obstacle"])

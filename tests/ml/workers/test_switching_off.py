@@ -105,3 +105,10 @@ def test_the_date_allows_for_a_clock_that_catches_up() -> None:
     assert "(in 10 minutes), or this account's workers can lose up to " in next(level.describe())
     assert replace(level, block=level.block + 1_000).count_blocks(acceptance) == 150
     assert next(replace(level, slot_seconds=None).describe()).startswith("The machine must be back within 300 blocks")
+
+
+def test_a_training_with_progress_may_pause_for_a_day() -> None:
+    market = PresenceMarket()
+    outlook = look(market, train_for_long(market))
+    (resuming,) = outlook.obligations
+    assert outlook.find_time(resuming) == pytest.approx(outlook.now + DAY, abs=600)
