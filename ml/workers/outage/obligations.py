@@ -12,13 +12,15 @@ from typing import Any
 
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, system, tasks, workers
+from solvent.runtime.pallets.disputes.demands import debtor_of
 from solvent.runtime.pallets.disputes.storage import REVELATIONS
 from solvent.runtime.pallets.jackpot.calls import unproven
-from solvent.runtime.pallets.proofs import Audit, AuditStatus, Board, BoardPhase
+from solvent.runtime.pallets.proofs import Audit, AuditStatus, Board, BoardPhase, debts
 from solvent.runtime.pallets.tasks import Task, TaskStatus, duties
 from solvent.runtime.pallets.tasks.accounting import fee_of
+from solvent.runtime.pallets.tasks.candidates import build_dry_run
 from solvent.runtime.pallets.workers import presence
-from solvent.runtime.parameters import week_blocks
+from solvent.runtime.parameters import day_blocks, week_blocks
 from solvent.runtime.releases.versions import as_of, import_runtime, is_released
 from solvent.runtime.state import State
 
@@ -144,6 +146,8 @@ class _Reader:
             demand = disputes.DEMANDS.get(self._state, disputes.DemandKey(task_id, segment))
             if demand is None or not demand.open or demand.attempt != task.attempt:
                 continue
+            if debtor_of(self._state, task, demand) != self._account:
+                continue
             if model is not None and model.placement == demand.placement:
                 fine = self._fine(task_id, task, self._duties.TRAIN)
                 yield self._oblige(task_id, "have delivered the model", demand.deadline, fine)
@@ -154,7 +158,10 @@ class _Reader:
 
     def _find_next_demand(self, task_id: bytes) -> int:
         """Return the deadline of a demand that is made now."""
-        return self._from_now(self._duties.PLACE_STATE)
+        if self._version < WEEK_SINCE:
+            return self._from_now(self._duties.PLACE_STATE)
+        debt = debts.debt_of(self._state, task_id, self._account)
+        return self._clock + max(debts.compute_time_left(build_dry_run(self._state), debt), day_blocks(self._network))
 
     def _list_accusations(self, task_id: bytes, task: Task) -> Iterator[Obligation]:
         board = proofs.AUDITS.get(self._state, task_id)
@@ -187,6 +194,9 @@ class _Reader:
         yield from steps
         if not steps or (audit is not None and (audit.witness or audit.reported)):
             deadline = self._clock + week_blocks(self._network)
+            if self._version >= WEEK_SINCE:  # a verifier can owe checkpoints
+                yield from self._list_deliveries(task_id, task)
+                deadline = min(deadline, self._find_next_demand(task_id))
             yield self._oblige(task_id, "defend its verdict, if that is challenged", deadline, self._stake(task_id))
         if board.phase == BoardPhase.REVEALING and place in self._list_unexposed(task_id, board):
             if self._version < WEEK_SINCE:  # the end of the phase is kept for the bettors
