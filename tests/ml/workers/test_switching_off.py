@@ -9,10 +9,10 @@ from datetime import datetime
 import pytest
 
 from solvent.ml.workers.outage.switching_off import Outlook, build_outlook
-from solvent.runtime.pallets import disputes, proofs, system, tasks, timestamp, workers
+from solvent.runtime.pallets import disputes, system, timestamp, workers
 from tests.rpc.absences import draw_worker
-from tests.runtime.market.market import SALT, SOLVERS, SUBMITTER
-from tests.runtime.market.presence_market import LONG_TASK, PresenceMarket
+from tests.runtime.market.market import SOLVERS, SUBMITTER
+from tests.runtime.market.presence_market import PresenceMarket
 from tests.support.chain import account
 
 RUNTIMES = pytest.mark.parametrize("runtime", [7, system.RULES_VERSION])
@@ -114,13 +114,8 @@ def test_a_training_with_progress_may_pause_for_a_day() -> None:
     assert outlook.find_time(resuming) == pytest.approx(outlook.now + DAY, abs=600)
 
 
-def test_a_solver_has_a_day_to_deliver_its_model_and_a_week_to_defend_its_proof() -> None:
+def test_a_solver_has_a_week_to_defend_its_proof() -> None:
     market = PresenceMarket()
-    solver = market.start_training()
-    roots = tuple(bytes([number]) * 32 for number in range(tasks.segment_count(LONG_TASK)))
-    market.submit(solver, proofs.RegisterProof(market.task_id, roots, (), SALT))
-    outlook = look(market, solver)
-    delivery, defence = outlook.obligations
-    assert delivery.duty == "have delivered the model"
-    assert outlook.find_time(delivery) == pytest.approx(outlook.now + DAY, abs=600)
+    outlook = look(market, prove(market))
+    (defence,) = outlook.obligations
     assert outlook.find_time(defence) == pytest.approx(outlook.now + 7 * DAY, abs=600)
