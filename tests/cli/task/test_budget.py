@@ -151,7 +151,12 @@ def test_a_continued_run_stays_within_its_own_budget(payer: Payer, line: str) ->
 
 @pytest.fixture
 def demanded(payer: Payer, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
-    """The tasks whose models were demanded. No model can be downloaded before that."""
+    """The tasks whose models were demanded. No model can be downloaded before that.
+
+    The chain places none by itself, as before runtime version 8.
+    """
+    monkeypatch.setattr("solvent.runtime.pallets.tasks.calls.store_model", lambda *_: None)
+    monkeypatch.setattr(tasks, "MODELS_SINCE", tasks.MODELS_SINCE + 1)
     payer.notebook.site.market.validator("//Alice")  # it holds a demanded state
     demanded: list[bytes] = []
     fetch, demand = Delivery._fetch_with_keys, Delivery._demand
