@@ -38,7 +38,7 @@ CONDUCTS: dict[str, dict[str, Any]] = {
     HIDDEN_SEGMENT: {"false_segments": frozenset({FALSE_SEGMENT}), "shares": False},  # and `Coalition._filter`
     "no states": {"trains": False, "shares": False, "delivers": False},
     "states only on demand": {"shares": False},
-    "no model": {"shares_model": False, "delivers": False},
+    "no model": {"shares_model": False, "delivers": False, "delivers_model": False},
     "needless demands": {},  # `model_demands`
     "no replay": {"replays": False, "invents_profiles": True},
     "half of the replays": {"skips": True},

@@ -31,10 +31,11 @@ from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, Journal
 from solvent.ml.submitter.accounting.task_names import find_task, read_note, write_note
 from solvent.ml.submitter.engine import collector
 from solvent.ml.submitter.engine.builder import Compile
-from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, PartFailed, RunBusy
+from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, PartFailed, RunBusy
 from solvent.ml.submitter.events import RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
 from solvent.ml.submitter.plan import Plan
 from solvent.ml.submitter.retry import Waiting
+from solvent.ml.submitter.tasks import settled_audits
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
@@ -158,7 +159,7 @@ def test_a_call_that_is_still_in_the_mempool_is_not_sent_again(compiled: Compile
     assert not list(Run.open("digits", SUBMITTER, client).follow(timeout=0))
     client.submit(*queued[0])
     Run.open("digits", SUBMITTER, client).result()
-    assert (client.read(system.NONCES, account(SUBMITTER)), len(client.items(tasks.TASKS))) == (1, 1)
+    assert (client.read(system.NONCES, account(SUBMITTER)), len(client.items(tasks.TASKS))) == (2, 1), "and a release"
 
 
 @pytest.mark.thorough(except_cases=["read-trouble0-rate limit is reached", "get_blob-trouble4-cannot be fetched"])
@@ -190,13 +191,15 @@ def test_a_run_waits_out_obstacles_and_reports_them(
     setattr(client, method, troubled)
     events = list(run)
     assert any(line in str(event) for event in events if isinstance(event, Waiting))
-    assert (troubles, type(events[-1]), client.read(system.NONCES, account(SUBMITTER))) == ([], RunFinished, 2)
+    assert (troubles, type(events[-1])) == ([], RunFinished)
+    assert client.read(system.NONCES, account(SUBMITTER)) == 4, "a submission and a release for each part"
 
 
 @pytest.mark.parametrize("spare", [0, TOKEN], ids=["no budget", "budget"])
 def test_a_run_demands_a_withheld_model_if_its_budget_allows(
     spare: int, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("solvent.runtime.pallets.tasks.calls.store_model", lambda *_: None)  # as before version 8
     client = open_market(tmp_path, has_validator=True)
     run = start(client, compiled, Single())
     get_blob = client.get_blob
@@ -220,6 +223,20 @@ def test_a_run_demands_a_withheld_model_if_its_budget_allows(
     else:
         assert notices[1].startswith("Cannot demand the model of digits: the next call to the chain may cost")
     assert count_gone(client) <= run.journal.limit
+
+
+def test_a_run_stops_at_a_part_that_settled_unaudited_until_that_is_accepted(
+    compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = open_market(tmp_path)
+    run = start(client, compiled, Parts(8))
+    (first,) = run.submit_round()
+    monkeypatch.setattr(settled_audits, "_find_unaudited", lambda _, task, __: [task] if task == first else [])
+    with pytest.raises(NoResult, match="--accept unaudited"):
+        run.result()
+    assert (len(run.journal.entries), run.journal.rounds) == (1, [])
+    settled_audits.accept_unaudited(client, first)
+    assert run.result().name != first
 
 
 def test_a_window_for_a_replay_outlasts_a_slow_training_and_is_in_the_quote(compiled: Compile, tmp_path: Path) -> None:

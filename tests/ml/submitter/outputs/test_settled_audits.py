@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import cast
+from types import SimpleNamespace
+from typing import Any, cast
 
 import pytest
 
@@ -37,7 +38,7 @@ def settle(market: PalletMarket, terms: TaskTerms, absent: str = "") -> bytes:
     task = market.submit(SUBMITTER, terms)
     market.run_to_status(task, "training")
     if absent:
-        market.set_offline(absent)
+        market.set_conduct(absent, offline=True)
     market.run_until(task, "settled")
     return task
 
@@ -84,16 +85,19 @@ def test_a_pruned_task_of_two_verifiers_needs_its_saved_settlement(is_saved: boo
         task = settle(market, TaskTerms(verifiers=2))
         if is_saved:
             save_evidence(connect(market), task, market.task(task).spec)
-        market.leave(*market.players)
-        market.run(lambda: not proofs.AUDITS.contains(market.state, task), 400_000)
-        assert list_unaudited(connect(market), task) == ([] if is_saved else [task])
+        pruned = {id(proofs.AUDITS): None, id(proofs.RESULTS): proofs.Result(bytes(32), audited=True)}
+
+        def read(item: Any, *key: Any) -> Any:
+            return pruned[id(item)] if id(item) in pruned else connect(market).read(item, *key)
+
+        assert list_unaudited(cast(Client, SimpleNamespace(read=read)), task) == ([] if is_saved else [task])
 
 
 def test_a_submitter_is_told_once_that_its_proof_waits_for_a_verifier() -> None:
     with playing("testnet") as market:
         task = market.submit(SUBMITTER, TaskTerms())
         market.run_to_status(task, "training")
-        market.set_offline(VERIFIER)
+        market.set_conduct(VERIFIER, offline=True)
         market.run(lambda: phase(market, task) == "searching" and bool(proofs.AUDITS.get(market.state, task).audits))
         market.play(lambda: False, FIRST_DIAGNOSIS)
         watcher, snapshot = Watcher(connect(market)), take_snapshot(connect(market), task)

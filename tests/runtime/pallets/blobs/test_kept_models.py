@@ -75,7 +75,7 @@ def fine_of(market: PalletMarket, task: bytes) -> int:
 def test_the_model_outlasts_its_solver_by_a_week_and_the_escrow_pays_its_keepers(preset: str) -> None:
     with proved(preset) as (market, task):
         require_paid(market, task)
-        settled = market.clock - 1  # a hook runs before its block advances the clock
+        settled = market.clock - (preset != "dev")  # with voting, hooks run before their block advances the clock
         placement = kept(market, task).placement
         market.set_conduct(SOLVER, offline=True)
         assert kept(market, task).until == settled + WEEK
