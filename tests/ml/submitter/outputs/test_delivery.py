@@ -185,7 +185,9 @@ def test_a_submitter_proves_a_wrong_ciphertext_that_its_verifier_missed(monkeypa
         assert any("wrong ciphertext" in text for text in messages)
 
 
-@pytest.mark.parametrize("terms", [TaskTerms(), TaskTerms(audits=1, full_audit=True)], ids=["sampled", "full"])
+@pytest.mark.parametrize(
+    "terms", [TaskTerms(), TaskTerms(audits=1, full_audit=True, fee=100 * TOKEN)], ids=["sampled", "full"]
+)
 def test_a_submitter_appeals_if_holders_sign_for_its_model_and_do_not_serve_it(terms: TaskTerms) -> None:
     with playing("mainnet") as market:
         market.set_conduct(SOLVER, shares_model=False)

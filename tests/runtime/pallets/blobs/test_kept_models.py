@@ -175,6 +175,7 @@ def test_a_model_that_lacks_a_verifier_is_kept_for_30_days(verifiers: int) -> No
         market.run(lambda: tasks.KEPT_MODELS.contains(market.state, task) and kept(market, task).status == "kept")
         month = UNAUDITED_DAYS * day_blocks(system.parameters(market.state))
         placement, end = kept(market, task).placement, market.clock + month
+        market.run(lambda: len(proofs.list_passes(proofs.AUDITS.get(market.state, task))) == verifiers - 1)
         market.set_conduct(SOLVER, offline=True)
         market.run(lambda: not blobs.status(market.state, placement))
         assert (market.clock, kept(market, task).status) == (end + 1, "released")
