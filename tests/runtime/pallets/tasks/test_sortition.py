@@ -283,6 +283,7 @@ def test_a_market_that_is_behind_refuses_tasks_and_holds_back_solvers_until_it_h
     chain = network(preset="testnet")
     waiting, calls = order(chain)
     send(chain, calls)
+    until(chain, "Placed")
     state, stale = chain.state, proofs.Appointment(bytes(32), 0, 0, "window")
     limits = system.parameters(state)
     system.PARAMETERS.put(state, replace(limits, market=replace(limits.market, deadlines_per_block=1)))
