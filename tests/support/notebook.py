@@ -60,8 +60,7 @@ class Notebook:
     def _turn(self) -> None:
         if self._has_corrupt_solver:
             self._replace_slashed_solver()
-        if not any([worker.turn() for worker in self.site.market.workers.values()]):  # noqa: C419 - all take a turn
-            self.site.market.pass_block()
+        self.site.market._round(self.site.market.number + 1)
 
     def wait_for(self, condition: Callable[[], bool], most_turns: int = 2000) -> None:
         """Let the market run without the submitter until a condition holds."""

@@ -35,10 +35,10 @@ MARKER_SUFFIX = ".json"
 REFUTED_PREFIX = "refuted-"
 """With this before its name, no library finds a checkpoint."""
 REFUTED = (
-    "the proof of part {part} of {name!r} was refuted, and its solver is not paid. The trainer has already used those "
-    "weights: discard what it has logged, and what your callbacks have saved, from that part on. Its own checkpoints "
-    f"of them now start with {REFUTED_PREFIX!r}, and the model is reset. Repeat the call: another solver trains that "
-    "part, and no part up to it is paid again"
+    "the proof of part {part} of {name!r} was refuted, or its solver withheld data, and it is not paid. The trainer "
+    "has already used those weights: discard what it has logged, and what your callbacks have saved, from that part "
+    f"on. Its own checkpoints of them now start with {REFUTED_PREFIX!r}, and the model is reset. Repeat the call: a "
+    "solver trains that part again, and no part up to it is paid again"
 )
 
 
