@@ -34,7 +34,7 @@ from solvent.outcomes import bytes_of_hex
 from solvent.proxies import find_worker_key, require_proxies
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import public_key, to_ss58
-from solvent.runtime.pallets import caps, proofs, proxy, session, staking, system, timestamp, workers
+from solvent.runtime.pallets import balances, caps, proofs, proxy, session, staking, system, timestamp, workers
 from solvent.runtime.pallets.proofs.storage import ACCEPTED, CALLED, OPENED, PASSED, SEALED
 from solvent.runtime.parameters import TOKEN
 
@@ -72,6 +72,21 @@ class AccountSetup:
         except InsufficientBalance:
             _report(describe_grant(request_tokens(self.client, self.account)))
             require_balance(self.client, self.account, amount, what)
+
+    def fund_default_bond(self, bond: int) -> int:
+        """Fund a bond as `fund` does, and return it. If the faucet's grant is too small, return half the balance."""
+        try:
+            self.fund(bond, "the bond")
+        except InsufficientBalance:
+            half = (self.client.read(balances.ACCOUNTS, self.account) or balances.EMPTY).free // 2
+            if half < self.client.read(system.PARAMETERS).market.minimum_bond:
+                raise
+            warn(
+                f"the faucet's grant does not cover the default bond of {format_amount(bond)}. With a bond of "
+                f"{format_amount(half)}, this worker gets only smaller tasks."
+            )
+            return half
+        return bond
 
     def send(self, pallet: str, args: Record, done: str) -> None:
         """Send a call and report it with the sentence ``done``, or exit with its error."""
@@ -214,7 +229,7 @@ def account(key: Path, url: str, as_json: bool) -> None:
 def worker(role: str, key: Path | None, suri: str | None, url: str, as_json: bool, out: Path, bond: int | None) -> None:
     """Set up a worker's account, write the key that the worker needs, and state what it can lose.
 
-    That key is a proxy, so KEY can stay on another machine. On a chain without proxies, it is a copy of KEY.
+    That key is a proxy, so KEY can stay on another machine.
     """
     key_file = expand_home(suri[1:]) if suri and suri.startswith("@") else key
     if key_file is not None and out.resolve() == key_file.resolve():
@@ -227,7 +242,10 @@ def worker(role: str, key: Path | None, suri: str | None, url: str, as_json: boo
             cap = next((one.cap for one in proxies if one.kind == caps.WORKER), None)
             bond = choose_default_bond(client, setup.account, role, cap)
         if role == "whistleblower" or client.read(workers.WORKERS, (setup.account, role)) is None:
-            setup.fund(bond, "the bond")
+            if is_bond_named:
+                setup.fund(bond, "the bond")
+            else:
+                bond = setup.fund_default_bond(bond)
         setup.write_worker_key(out, bond)
         option = "" if role == "whistleblower" else f" --bond {Decimal(bond) / TOKEN:f}"
         is_proxy = isinstance(read_secret(f"@{out}"), ProxySeed)

@@ -15,6 +15,7 @@ from solvent.cli.client import setup
 from solvent.cli.processes import ANY_RPC_PORT
 from solvent.cli.root import solvent
 from solvent.cli.suri import read_secret
+from solvent.errors import InsufficientBalance
 from solvent.node.config import FAUCET_AMOUNT, FaucetConfig, development_genesis
 from solvent.node.keystore import development_signer
 from solvent.proxies import find_worker_key, list_proxies
@@ -74,6 +75,18 @@ def test_a_worker_gets_a_capped_proxy_and_a_new_one_after_it_is_revoked(tmp_path
         assert (risk["total"], risk["capped"]) == (str(2000 * TOKEN), True), "the proxy keeps its cap"
         run(client.url, "proxy", "remove", to_ss58(first), "--from", f"@{owner}")
         assert set_up() == find_worker_key(client, account) != first
+
+
+@pytest.mark.extended
+def test_a_small_grant_lowers_a_default_bond_but_not_a_named_one(tmp_path: Path) -> None:
+    genesis = development_genesis() | {"upgrades": {str(newest_version()): 1}}
+    faucet = FaucetConfig(FAUCET.signer, amount=2000 * TOKEN)  # as on a node of release 0.7.0
+    with running_node(tmp_path / "node", genesis=genesis, faucet=faucet, seal_seconds=0.1) as (_, client):
+        set_up = ("setup", "worker", "verifier", "--out", tmp_path / "worker.key")
+        with pytest.raises(InsufficientBalance, match="the bond needs 10,000 SOLV"):
+            run(client.url, *set_up, tmp_path / "named.key", "--bond", 10_000)
+        for _ in range(2):
+            assert run(client.url, *set_up, tmp_path / "owner.key")["risk"]["total"] == str(1000 * TOKEN)
 
 
 @pytest.mark.parametrize(
