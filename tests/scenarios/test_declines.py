@@ -39,8 +39,10 @@ def open_market() -> Iterator[PalletMarket]:
 def submit_without_data(market: PalletMarket, terms: TaskTerms = TERMS) -> bytes:
     """Submit a task whose data no solver can fetch, although validators have signed for them."""
     task = market.submit(SUBMITTER, terms)
+    market.step()
     market.run(lambda: has_data(market.state, task))
-    market.set_offline(SUBMITTER)
+    for host in market.hosts.of[market.task(task).spec.data_blob]:
+        market.set_offline(host)
     return task
 
 

@@ -306,6 +306,10 @@ def test_a_cheat_that_withholds_a_state_is_slashed_or_not_drawn(is_declared: boo
 
     plan = SMALL._replace(audits=10)
     with open_market(VERIFIERS[:1], price=SMALL.limit) as market:
+        state = market.state
+        network = system.parameters(state)
+        system.PARAMETERS.put(state, replace(network, disputes=replace(network.disputes, clock_blocks=140)))
+        market.chain.commit(state)
         market.solver(CHEAT, "corrupt", step=4 * false_segment - 2, bond=90_000 * TOKEN)
         market.set_conduct(CHEAT, shares=False, filter=withhold, declares=None if is_declared else 0)
         market.solver(SOLVER, bond=DEFAULT_BOND)
@@ -320,8 +324,8 @@ def test_a_cheat_that_withholds_a_state_is_slashed_or_not_drawn(is_declared: boo
                 assert (record.status, record.solver, record.attempt) == ("settled", account(SOLVER), 1)
 
 
-def test_no_chance_is_promised_for_a_state_that_is_too_large_to_be_demanded() -> None:
-    with open_market(VERIFIERS[:1], price=SMALL.limit, faster=100) as market:
+def test_runtime_7_promises_no_chance_for_a_state_that_is_too_large_to_be_demanded() -> None:
+    with open_market(VERIFIERS[:1], price=SMALL.limit, faster=100, version=7) as market:
         market.solver(CHEAT)
         market.set_conduct(CHEAT, trains=False, shares=False)
         assert estimate(market, SMALL)[1].assurance.detection > 0

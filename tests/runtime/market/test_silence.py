@@ -197,7 +197,7 @@ def test_the_replacement_of_a_silent_verifier_waits_for_no_absent_stake() -> Non
 
 
 def test_a_verifier_that_demands_a_state_keeps_its_audit_until_the_proof_is_refuted() -> None:
-    market = PresenceMarket(verifiers=2, verdict_blocks=300)
+    market = PresenceMarket(verifiers=2, verdict_blocks=300, day=200)
     verifier = market.start_audit()
     segment = proofs.audit_segments(LONG_TASK, market.audits[0], SALT)[-1]
     market.submit(verifier, disputes.DemandState(market.task_id, segment, SALT))

@@ -96,7 +96,11 @@ def test_a_solver_accepts_only_the_tasks_whose_results_fit_together(
     def list_tasks() -> list[tasks.Task]:
         return [task for _, task in client.items(tasks.TASKS)]
 
-    while not all(task.status == "training" or task.excluded for task in list_tasks()):
+    def has_answer(task: tasks.Task) -> bool:
+        has_passed = client.read(tasks.PASSED, tasks.compute_task_id(task.spec)) is not None
+        return task.status == "training" or bool(task.excluded) or has_passed
+
+    while not all(map(has_answer, list_tasks())):
         try:
             client.turn()
         except upload_room.CannotUpload as error:  # a worker retries while the other task may end

@@ -10,6 +10,7 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskTerms, key_of
 from solvent.ml.privacy.keys import public_keys, seal_keys
+from solvent.runtime.codec import Record, replace
 from solvent.runtime.pallets import disputes, groups, proofs, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
 
@@ -164,19 +165,22 @@ def test_a_private_task_cannot_take_out_just_the_verifiers_that_come_before_an_a
 
 
 def test_a_solver_that_undeclares_after_the_draw_and_withholds_a_state_loses_its_stake() -> None:
+    def withhold(_: str, call: Record) -> Record | None:
+        return None if isinstance(call, disputes.PlaceState) and call.segment == 5 else call
+
     with build_market() as market:
+        state = market.state
+        network = system.parameters(state)
+        system.PARAMETERS.put(state, replace(network, disputes=replace(network.disputes, clock_blocks=140)))
+        market.chain.commit(state)
         market.solver(CHEAT, "corrupt", step=18, bond=50 * BOND)
         market.verifier(HONEST[0])
-        market.set_conduct(
-            CHEAT, shares=False, filter=lambda _, call: None if isinstance(call, disputes.PlaceState) else call
-        )
-        task = submit(market, TaskTerms(), tasks.Requirements(slashable=True))
+        market.set_conduct(CHEAT, shares=False, filter=withhold)
+        task = submit(market, TaskTerms(audits=10), tasks.Requirements(slashable=True))
         assert market.play(lambda: market.task(task).status == "assigned", 200)
         market.set_conduct(CHEAT, declares=1)
         market.step([(CHEAT, workers.Declare("solver", 1))])
-        market.run_to_status(task, "proved")
-        assert market.step([(SUBMITTER, disputes.ReleaseModel(task, bytes(32)))])[0].ok  # or it is only fined for that
-        assert market.play(lambda: bool(market.task(task).excluded), 30_000)
+        assert market.play(lambda: bool(market.task(task).excluded), 3_000)
         assert workers.KNOWLEDGE.get(market.state, (account(CHEAT), "solver")).rules == 1  # type: ignore[union-attr]
         record = market.task(task)
         assert record.slashes == (tasks.Payment(account(CHEAT), "solver", record.estimate.solver_lock),)
