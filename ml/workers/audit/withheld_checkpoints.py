@@ -46,7 +46,7 @@ from solvent.runtime.commitments import chunk_count, state_tree, tensor_bytes
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks
-from solvent.runtime.pallets.disputes.demands import placement_name
+from solvent.runtime.pallets.disputes.storage import placement_name
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.proofs.storage import WINDOW
 from solvent.runtime.pallets.tasks import Task, TaskSpec, first_segment

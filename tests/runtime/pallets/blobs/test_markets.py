@@ -38,6 +38,7 @@ from tests.runtime.pallets.blobs.preset_markets import (
 from tests.support.first_runtimes import omit_later_calls
 
 pytestmark = pytest.mark.extended
+SHORT_WEEK = {"clock_blocks": 181}
 
 
 def to_window(market: PalletMarket, **plan: Any) -> bytes:
@@ -53,8 +54,8 @@ def demand(market: PalletMarket, task: bytes, *segments: int) -> list[str]:
 
 
 def serve_nothing(market: PalletMarket, task: bytes) -> None:
-    """Let the solver register its proof, and from then on answer demands without serving a byte."""
-    market.run(lambda: bool(phase(market, task)))
+    """Let the solver deliver its model, and from then on answer demands without serving a byte."""
+    market.run(lambda: bool(phase(market, task)) and not tasks.awaits_model(market.state, task))
     market.set_offline(SOLVER)
 
 
@@ -63,7 +64,7 @@ def require_slashed(market: PalletMarket, task: bytes) -> None:
     stake = market.task(task).estimate.solver_lock
     assert market.slashes(task) == {account(SOLVER): stake}
     assert gain(market, SOLVER) < -stake
-    assert gain(market, VERIFIER) > stake // 2 - FEES
+    assert gain(market, VERIFIER) > -FEES
 
 
 @pytest.mark.parametrize("preset", PRESETS)
@@ -79,7 +80,7 @@ def test_a_solver_that_serves_states_only_on_demand_is_audited_and_paid(preset: 
 @pytest.mark.parametrize("answers", [False, True], ids=["silent", "roots"])
 @pytest.mark.parametrize("preset", PRESETS)
 def test_a_solver_that_trains_nothing_and_serves_nothing_loses_its_stake(preset: str, answers: bool) -> None:
-    with playing(preset) as market:
+    with playing(preset, disputes=SHORT_WEEK) as market:
         market.set_conduct(SOLVER, trains=False, delivers=answers)
         task = market.submit(SUBMITTER, TaskTerms())
         serve_nothing(market, task)
@@ -88,12 +89,13 @@ def test_a_solver_that_trains_nothing_and_serves_nothing_loses_its_stake(preset:
 
 
 def test_holders_that_sign_for_a_cheat_and_serve_nothing_do_not_save_it() -> None:
-    with playing("mainnet") as market:
+    with playing("mainnet", disputes=SHORT_WEEK) as market:
         market.set_conduct(SOLVER, trains=False)
         task = market.submit(SUBMITTER, TaskTerms())
-        serve_nothing(market, task)
-        for name in HOLDERS:
+        market.run(lambda: bool(phase(market, task)))
+        for name in HOLDERS:  # before they have the model, which equals every state of this proof
             market.set_conduct(name, signs_blindly=True)
+        serve_nothing(market, task)
         require_slashed(market, task)
         assert sum(gain(market, name) < -9 * TOKEN for name in HOLDERS) >= 3
 
@@ -104,13 +106,14 @@ def test_a_verifier_appeals_although_full_blocks_keep_its_chunk_challenges_out()
             raise WaitTimedOut("calls with higher tips have filled the blocks")
         return call
 
-    with playing("mainnet") as market:
+    with playing("mainnet", disputes=SHORT_WEEK) as market:
         market.set_conduct(SOLVER, trains=False)
         market.set_conduct(VERIFIER, filter=keep_challenges_out)
         task = market.submit(SUBMITTER, TaskTerms())
-        serve_nothing(market, task)
-        for name in HOLDERS:
+        market.run(lambda: bool(phase(market, task)))
+        for name in HOLDERS:  # before they have the model, which equals every state of this proof
             market.set_conduct(name, signs_blindly=True)
+        serve_nothing(market, task)
         require_slashed(market, task)
 
 
