@@ -12,7 +12,7 @@ from solvent.runtime.pallets.tasks.footprints import include_audit
 from solvent.runtime.pallets.tasks.pool import estimate_pool
 from solvent.runtime.pallets.tasks.private import PRIVATE_SINCE
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.tasks.required_version import compute_required_version, list_programs
+from solvent.runtime.pallets.tasks.required_version import KEEPERS_SINCE, compute_required_version, list_programs
 from solvent.runtime.pallets.tasks.reserves import compute_reserves
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.parameters import Parameters
@@ -75,6 +75,8 @@ def pool_as_of(
     init = check_bytes(init_bytes) if spec.init_program else None
     derived = derive_programs(spec, program, network.market.noise_replays)
     needed = compute_required_version(spec, program, init, derived, options)
+    if options.full_audit and rules >= KEEPERS_SINCE:
+        needed = max(needed, KEEPERS_SINCE)
     if omits_frozen:
         needed = max(needed, tasks.FROZEN_SINCE)
     start = [blobs.Item(bytes(32), kind.bytes) for _, _, kind in (init or program).start_state]

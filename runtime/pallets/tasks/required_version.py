@@ -14,7 +14,7 @@ from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, bound_footprint, include_audit
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
-from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, Options, SpecError, TaskSpec, compute_task_id
+from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, OPTIONS_SINCE, Options, SpecError, TaskSpec, compute_task_id
 from solvent.runtime.pallets.tasks.storage import NEEDS, OPTIONS, RECOMPUTATION, STARTS, options_of, requirements_of
 from solvent.runtime.pallets.tasks.tolerance import Derived
 from solvent.runtime.state import State
@@ -87,9 +87,9 @@ def require_feature(part: Feature, version: int) -> None:
 def compute_required_version(
     spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None, options: Options
 ) -> int:
-    """Return the runtime version that a new task requires of its workers."""
+    """Return the runtime version that a new task requires of its workers, on a chain from before `KEEPERS_SINCE`."""
     version = newest_feature(spec, program, init, derived, options).since
-    return max(version, KEEPERS_SINCE) if options.full_audit else version
+    return max(version, OPTIONS_SINCE) if options.full_audit else version
 
 
 def store_version_and_footprint(
@@ -99,6 +99,8 @@ def store_version_and_footprint(
     task_id = compute_task_id(spec)
     options = options_of(state, task_id)
     version = compute_required_version(spec, program, init, derived, options)
+    if options.full_audit:
+        version = max(version, KEEPERS_SINCE)
     if version > system.FIRST_RULES:
         NEEDS.put(state, task_id, version)
     programs = list_programs(program, init, derived)
