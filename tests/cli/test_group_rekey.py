@@ -38,6 +38,8 @@ def test_a_task_with_eight_keys_does_not_stop_later_rotations(monkeypatch: pytes
     monkeypatch.setattr("solvent.cli.client.group.Client", MagicMock())
     monkeypatch.setattr(f"{rotation}.find_exposed", lambda *_: [(task, {account("//Bob")}) for task in (full, later)])
     monkeypatch.setattr(f"{rotation}.require_readers", lambda *_: readers)
+    monkeypatch.setattr("solvent.ml.privacy.keys.read_owner", lambda *_: readers.submitter)
+    monkeypatch.setattr("solvent.ml.privacy.keys.require_owner", Mock())
     monkeypatch.setattr(f"{rotation}.add_kept_keys", Mock())
     monkeypatch.setattr(f"{rotation}.send_and_wait", Mock())
     monkeypatch.setattr("solvent.ml.privacy.keys.seal_keys", lambda *_: ())

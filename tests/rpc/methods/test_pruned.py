@@ -34,6 +34,7 @@ GONE = {"proof": None, "program": None, "losses": None, "requirements": None, "e
 @pytest.fixture
 def market(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
     monkeypatch.setattr(storage, "RETENTION", SPACE)
+    monkeypatch.setattr("solvent.runtime.pallets.tasks.calls.store_model", lambda *_: None)  # a kept one delays pruning
     market = Market(tmp_path, chain=LedgerChain(rules=newest_version()))
     market.verifier("//Verifier1")
     market.solver("//Solver1")
