@@ -184,6 +184,7 @@ ROOMS: dict[str, tuple[str, ...]] = {
         "evaluate.py",
     ),
     "ml/workers": (
+        "outage",
         "telemetry",
         "resources",
         "service",

@@ -58,7 +58,7 @@ def test_accomplices_on_the_same_segment_and_on_another_leave_the_whistleblower_
     assert proofs.share_of(loss, WHISTLE) == stake // 8
     market.run(lambda: "task_over" in whistle.session.log.names())
     logged = dict(whistle.session.log.recent)
-    assert logged["task_over"]["earned"] == stake // 8 + task.estimate.verifier_lock // 8
+    assert logged["task_over"]["earned"] == stake // 8, "the verifier fell silent, which rewards nobody"
 
 
 @pytest.mark.extended

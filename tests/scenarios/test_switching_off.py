@@ -12,7 +12,6 @@ from solvent.ml.workers.outage.obligations import list_obligations
 from solvent.ml.workers.service.session import HasLeft
 from solvent.runtime.pallets import balances, workers
 from solvent.runtime.parameters import TOKEN
-from tests.runtime.market import test_week_away as week
 from tests.scenarios.market import SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account
@@ -102,15 +101,3 @@ def test_a_worker_that_is_told_to_finish_stops_with_nothing_open(tmp_path: Path,
         assert (record.capacity, record.completed, record.slashed) == (0, 1, 0)
         assert record.bond
         assert dict(worker.session.log.recent)["task_over"]["earned"]
-
-
-def test_a_demand_for_a_full_audits_checkpoint_is_the_verifiers_duty() -> None:
-    with week.Homes() as homes:
-        task_id = week.demand_of_absent_verifier(homes)
-        of_solver, of_verifier = (list_obligations(homes.state, account(name)) for name in (week.SOLVER, week.VERIFIER))
-        assert [one.duty for one in of_solver] == ["defend its proof, if that is challenged"]
-        (delivery,) = (one for one in of_verifier if one.duty.startswith("deliver the demanded checkpoint"))
-        homes.switch_off(delivery.deadline - homes.clock - 1, week.SOLVER, week.VERIFIER)
-        assert not homes.slashed(task_id)
-        homes.wait(week.HOUR)
-        assert homes.slashed(task_id) == {week.VERIFIER}

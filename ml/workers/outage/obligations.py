@@ -15,6 +15,7 @@ from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports
 from solvent.runtime.pallets.disputes.demands import debtor_of
 from solvent.runtime.pallets.disputes.storage import REVELATIONS
 from solvent.runtime.pallets.jackpot.calls import unproven
+from solvent.runtime.pallets.jackpot.storage import EMPTY
 from solvent.runtime.pallets.proofs import Audit, AuditStatus, Board, BoardPhase, debts
 from solvent.runtime.pallets.tasks import Task, TaskStatus, duties
 from solvent.runtime.pallets.tasks.accounting import fee_of
@@ -229,7 +230,7 @@ class _Reader:
     def _list_unexposed(self, task_id: bytes, board: Board) -> list[int]:
         """Return the places of the audits whose verifiers have yet to answer the bets on them."""
         keys = (jackpot.RoundKey(task_id, board.attempt, place) for place in unproven(board))
-        return [key.place for key in keys if not (jackpot.ROUNDS.get(self._state, key) or jackpot.EMPTY).exposed]
+        return [key.place for key in keys if not (jackpot.ROUNDS.get(self._state, key) or EMPTY).exposed]
 
     # --- disputes, challenges and bets
 

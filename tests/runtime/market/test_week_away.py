@@ -12,6 +12,7 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.ml.submitter.tasks.accusations import advise_on_accusation, find_accusation
+from solvent.ml.workers.outage.obligations import list_obligations
 from solvent.runtime.pallets import blobs, disputes, proofs, system
 from solvent.runtime.pallets.tasks.duties import MISSED_MOVE
 from solvent.runtime.parameters import TOKEN
@@ -426,3 +427,15 @@ def test_the_upgrade_gives_an_accused_solver_its_week() -> None:
         assert not homes.slashed(task)
         homes.run_to_status(task, "pooled")
         homes.check()
+
+
+@pytest.mark.extended
+def test_a_verifiers_owner_is_told_the_deadline_of_a_demand(homes: Homes) -> None:
+    task = demand_of_absent_verifier(homes)
+    of_solver, of_verifier = (list_obligations(homes.state, account(name)) for name in (SOLVER, VERIFIER))
+    assert [one.duty for one in of_solver] == ["defend its proof, if that is challenged"]
+    (delivery,) = (one for one in of_verifier if one.duty.startswith("deliver the demanded checkpoint"))
+    homes.switch_off(delivery.deadline - homes.clock - 1, SOLVER, VERIFIER)
+    assert not homes.slashed(task)
+    homes.wait(HOUR)
+    assert homes.slashed(task) == {VERIFIER}
