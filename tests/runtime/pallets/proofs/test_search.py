@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
@@ -12,6 +12,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import disputes, proofs, tasks, workers
 from solvent.runtime.pallets.proofs import appointments, search
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENTS
+from tests.runtime.market import referee
 from tests.runtime.market.market import BOND, SPEC, SUBMITTER, VERIFIERS, WHISTLEBLOWERS, Market
 from tests.runtime.pallets.private_market import PrivateMarket
 from tests.runtime.pallets.proofs.dispute_outcomes import lose, open_dispute, win
@@ -20,6 +21,12 @@ from tests.support.chain import account
 WEEK = 28
 ONE_VERIFIER = replace(SPEC, verifiers=1)
 FIRST, SECOND = VERIFIERS[:2]
+
+
+@pytest.fixture(autouse=True)
+def _referee() -> Iterator[None]:
+    with referee.registered():
+        yield
 
 
 class ShortWeek(Market):
