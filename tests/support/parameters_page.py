@@ -46,7 +46,7 @@ The tables use these terms:
 - A *draw* is the chain's random choice of workers. A *job* is one worker's work on one task, \
 in the *role* of solver or verifier.
 - A *bond* is a deposit. A worker's *stake* is the part of its bond that it can lose by one job.
-- A *proof* is the hashes of a solver's checkpoints. In an *audit*, a verifier replays some segments, \
+- A *proof* is the hashes of a solver's checkpoints. In an *audit*, a verifier replays all or some segments, \
 and gives a *verdict*: pass or fail.
   A *challenger* disputes a result. It posts only a hash of its challenge at first, and *reveals* the challenge later.
 - A *witness* is a hash by which a verifier shows that it has replayed. In a few audits, the verifier must post a \
