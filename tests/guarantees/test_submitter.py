@@ -26,6 +26,7 @@ from solvent.runtime.parameters import TOKEN
 from tests.ml.submitter.outputs.players import ACQUITS, Check, watch
 from tests.runtime.pallets.blobs.preset_markets import (
     HOLDERS,
+    SHORT_WEEK,
     SOLVER,
     STRANGER,
     SUBMITTER,
@@ -77,6 +78,9 @@ def test_other_weights_that_a_solver_offers_as_the_model_are_refused(version: in
         name_untrained_weights(market)
         task = market.submit(SUBMITTER, TaskTerms())
         market.run_until(task, "settled")
+        if version >= tasks.MODELS_SINCE:  # the true weights were placed before the audit
+            assert download(market, task) == market.task(task).final_root
+            return
         with pytest.raises(ArtifactError):
             download(market, task)
 
@@ -86,8 +90,11 @@ def test_a_solver_that_offers_other_weights_is_paid_only_after_it_has_delivered_
         name_untrained_weights(market)
         task = market.submit(SUBMITTER, TaskTerms())
         messages = watch(market, task)
+        market.run(lambda: phase(market, task) == "window")
+        is_placed = tasks.MODELS.contains(market.state, task) and not tasks.awaits_model(market.state, task)
         record = market.run_until(task, "settled")
-        assert any(message.startswith("Demanded") for message in messages)
+        was_demanded = any(message.startswith("Demanded") for message in messages)
+        assert (is_placed, was_demanded) == (version >= tasks.MODELS_SINCE, version < tasks.MODELS_SINCE)
         assert download(market, task) == record.final_root
 
 
@@ -104,7 +111,7 @@ def replace_solver(market: PalletMarket, declares: int) -> None:
 @pytest.mark.parametrize("declared", [0, 4], ids=["spared", "slashed"])
 def test_failed_solvers_and_demands_of_third_parties_do_not_raise_the_price(version: int, declared: int) -> None:
     """The first solver lets a stranger's demand fail. The second asks the limit, and has every state demanded."""
-    with playing("testnet", version) as market:
+    with playing("testnet", version, disputes=SHORT_WEEK) as market:
         replace_solver(market, declared)
         market.set_conduct(CHEAT, delivers=False)
         task = market.submit(SUBMITTER, TaskTerms())
@@ -116,7 +123,8 @@ def test_failed_solvers_and_demands_of_third_parties_do_not_raise_the_price(vers
         assert bool(market.slashes(task)) == bool(declared)
         market.solver(SECOND_SOLVER)
         market.run(lambda: phase(market, task) == "window")
-        demands = [(STRANGER, disputes.DemandState(task, segment, b"")) for segment in range(1, 12)]
+        last = 10 if version >= tasks.MODELS_SINCE else 11  # the chain has demanded the final state itself
+        demands = [(STRANGER, disputes.DemandState(task, segment, b"")) for segment in range(1, last + 1)]
         assert all(sent.ok for sent in market.step(demands))
 
         paid_before = 0
@@ -136,14 +144,14 @@ def test_failed_solvers_and_demands_of_third_parties_do_not_raise_the_price(vers
 def escape_by_a_failed_demand(market: PalletMarket, task: bytes) -> None:
     """Let the solver ignore its friend's demand, which voids the proof of an undeclared solver without a slash."""
     market.set_conduct(CHEAT, filter=lambda _, call: None if isinstance(call, disputes.PlaceState) else call)
-    assert market.step([(STRANGER, disputes.DemandState(task, 11, b""))])[0].ok
+    assert market.step([(STRANGER, disputes.DemandState(task, 10, b""))])[0].ok
 
 
 @pytest.mark.parametrize("declared", [0, 4])
 def test_a_cheat_that_voids_its_own_proof_while_it_is_challenged_still_loses_its_stake(
     version: int, declared: int
 ) -> None:
-    with playing("testnet", version) as market:
+    with playing("testnet", version, disputes=SHORT_WEEK) as market:
         replace_solver(market, declared)
         market.set_conduct(CHEAT, false_segments=[6])
         market.set_conduct(VERIFIER, verifier=ACQUITS)

@@ -11,7 +11,7 @@ from solvent.bench.market.harness.accounts import account, secret_key_of
 from solvent.bench.market.harness.tasks import TaskTerms, build_task
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.pallets import proofs, tasks
-from tests.runtime.pallets.blobs.preset_markets import SOLVER, SUBMITTER, VERIFIER, playing
+from tests.runtime.pallets.blobs.preset_markets import SHORT_WEEK, SOLVER, SUBMITTER, VERIFIER, playing
 
 pytestmark = pytest.mark.extended
 
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.extended
 def test_a_submitter_that_owns_the_only_verifier_can_neither_stall_nor_cancel_the_pay(
     version: int, omitted: type[Record]
 ) -> None:
-    with playing("mainnet", version) as market:
+    with playing("mainnet", version, disputes=SHORT_WEEK) as market:
         market.set_conduct(VERIFIER, filter=lambda _, call: None if isinstance(call, omitted) else call)
         task = market.submit(SUBMITTER, TaskTerms())
         market.run_until(task, "training", "proved", "auditing")

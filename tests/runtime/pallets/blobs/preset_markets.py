@@ -17,6 +17,8 @@ SUBMITTER, SOLVER, VERIFIER, STRANGER = "//Submitter", "//Solver", "//Verifier",
 HOLDERS = [f"//Holder{number}" for number in range(6)]
 PEOPLE = dict.fromkeys((SUBMITTER, SOLVER, VERIFIER, STRANGER, *HOLDERS), 20_000 * TOKEN)
 PRESETS = ("dev", "testnet", "mainnet")
+SHORT_WEEK = {"clock_blocks": 181}
+"""Parameters of disputes for a test that waits until a worker's week is over."""
 FEES = TOKEN // 2
 """More than anybody here pays for calls and holders."""
 

@@ -25,6 +25,7 @@ from tests.runtime.pallets.blobs.preset_markets import (
     FEES,
     HOLDERS,
     PRESETS,
+    SHORT_WEEK,
     SOLVER,
     STRANGER,
     SUBMITTER,
@@ -38,7 +39,6 @@ from tests.runtime.pallets.blobs.preset_markets import (
 from tests.support.first_runtimes import omit_later_calls
 
 pytestmark = pytest.mark.extended
-SHORT_WEEK = {"clock_blocks": 181}
 
 
 def to_window(market: PalletMarket, **plan: Any) -> bytes:
@@ -155,7 +155,7 @@ def test_a_submitter_that_jams_the_validators_only_delays_the_solvers_pay(preset
 
 @pytest.mark.parametrize("is_honest", [True, False])
 def test_a_verifier_outlasts_jammed_validators_and_is_paid(is_honest: bool) -> None:
-    with playing("testnet") as market:
+    with playing("testnet", disputes=SHORT_WEEK) as market:
         market.set_conduct(SOLVER, trains=is_honest, shares=False)
         task = market.submit(SUBMITTER, TaskTerms())
         with jammed(market, task):
@@ -232,7 +232,7 @@ def _states(market: PalletMarket, task: bytes) -> list[bytes]:
 
 
 def test_a_free_demand_that_fails_slashes_the_solver_and_rewards_nobody() -> None:
-    with playing("testnet") as market:
+    with playing("testnet", disputes=SHORT_WEEK) as market:
         market.verifier(HOLDERS[0], "rubber-stamp")
         market.whistleblower(STRANGER, price=0)
         market.set_conduct(SOLVER, trains=False, shares=False, delivers=False)
@@ -251,7 +251,7 @@ def test_a_solver_that_answers_every_demand_late_does_not_outlast_the_whistleblo
         found = disputes.DEMANDS.get(market.state, disputes.DemandKey(call.task, call.segment))
         return call if market.clock >= found.deadline - 30 else None
 
-    with playing("mainnet") as market:
+    with playing("mainnet", disputes=SHORT_WEEK) as market:
         market.leave(VERIFIER)
         market.verifier(HOLDERS[0], "accomplice", accomplice_of=SOLVER)
         market.whistleblower(STRANGER)
@@ -265,7 +265,7 @@ def test_a_verifier_appeals_although_its_chunk_challenges_fail() -> None:
     def spoil(_: str, call: Any) -> Any:
         return replace(call, item=99) if isinstance(call, blobs.ChallengeChunk) else call
 
-    with playing("mainnet") as market:
+    with playing("mainnet", disputes=SHORT_WEEK) as market:
         market.set_conduct(SOLVER, trains=False)
         market.set_conduct(VERIFIER, filter=spoil)
         task = market.submit(SUBMITTER, TaskTerms())

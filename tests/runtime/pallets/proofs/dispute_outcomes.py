@@ -15,3 +15,7 @@ def win(market: Market, challenger: str, segment: int) -> None:
     """Decide a dispute for the challenger; where it was the last one, the next block punishes the solver."""
     market.submit("//Alice", referee.Win(market.task, segment, account(challenger)))
     market.skip(1)
+
+
+def lose(market: Market, challenger: str, segment: int) -> None:
+    market.submit("//Alice", referee.Lose(market.task, segment, account(challenger)))

@@ -10,7 +10,7 @@ import pytest
 from solvent.runtime.pallets import balances, disputes, jackpot, proofs, tasks, treasury, workers
 from tests.runtime.market import referee
 from tests.runtime.market.market import BOND, SUBMITTER, WHISTLEBLOWERS, Market
-from tests.runtime.pallets.proofs.dispute_outcomes import open_dispute, win
+from tests.runtime.pallets.proofs.dispute_outcomes import lose, open_dispute, win
 from tests.support.chain import account
 
 ANNA, BERT = WHISTLEBLOWERS
@@ -20,10 +20,6 @@ ANNA, BERT = WHISTLEBLOWERS
 def _referee() -> Iterator[None]:
     with referee.registered():
         yield
-
-
-def lose(market: Market, challenger: str, segment: int) -> None:
-    market.submit("//Alice", referee.Lose(market.task, segment, account(challenger)))
 
 
 def test_the_claim_passed_to_the_game_is_the_solvers() -> None:
