@@ -46,7 +46,7 @@ def test_the_pool_is_shown_with_what_narrowed_it(recorded: RecordedNode, window:
     exclusions = [{"reason": "bond", "verifiers": "20", "stake": "20000"}]
     pool = {"verifiers": "1", "stake": "1200", "all_verifiers": "21", "all_stake": "21200", "exclusions": exclusions}
     drawn = {"attempt": "1", "pool": pool, "required": "10000", "waited_out": True}
-    recorded.answers["tasks_get"].update(assurance=ASSURANCE, pool=drawn, requirements={"slashable": False})
+    recorded.answers["tasks_get"].update(assurance=ASSURANCE, pool=drawn, rules=1, requirements={"slashable": False})
     window.open("task/0x00")
     window.wait_for("too small a bond (94.3", "from a smaller pool", "may keep their stake")
     assert window.errors(NO_SOCKET) == []
@@ -73,6 +73,9 @@ def test_a_task_that_has_not_settled_offers_no_certificate(recorded: RecordedNod
 def test_the_curve_has_every_step_or_else_the_heartbeats(
     recorded: RecordedNode, window: Browser, steps: int, drawn: int
 ) -> None:
+    points = recorded.answers["tasks_progress"]
+    by_attempt = ([point for point in points if point["attempt"] == attempt] for attempt in (1, 2))
+    recorded.answers["tasks_progress"] = [point for own in by_attempt for point in (own[0], own[-1])]
     recorded.answers["tasks_get"]["losses"] = LOSSES
     recorded.blobs[LOSSES] = struct.pack(f"<{steps}f", *(1 / step for step in range(1, steps + 1)))
     window.open("task/0x00")

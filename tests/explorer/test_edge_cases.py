@@ -70,7 +70,7 @@ def test_an_open_dispute_is_drawn_up_to_its_last_move(recorded: RecordedNode, wi
     )
     recorded.answers["disputes_get"] = {**dispute, "deadline": "123456"}
     window.open("dispute/0")
-    window.wait_for("the challenger moves next", "blocks left", "Deadline")
+    window.wait_for("the challenger moves next", "at the last move", "Deadline")
     if not moves:
         window.wait_for("No moves yet")
     window.resize(PHONE)
@@ -162,7 +162,7 @@ def test_an_empty_chain_shows_how_to_get_started(recorded: RecordedNode, window:
         "extrinsics": "No signed extrinsics",
         "events": "No matching events",
         "jackpots": "No witness is open",
-        "holders": "no data-availability committees",
+        "holders": "uses no holders",
     }.items():
         window.open(path)
         window.wait_for(expected)
