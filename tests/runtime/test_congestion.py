@@ -256,9 +256,12 @@ def test_a_task_settles_while_a_third_party_fills_blocks_with_demands_that_fail(
 
 @pytest.mark.extended
 def test_a_solver_that_fills_the_blocks_does_not_keep_out_a_small_submitters_demand_for_its_model() -> None:
-    people = {"//Solver": 20_000 * TOKEN, "//Verifier": 20_000 * TOKEN, "//Submitter": 50 * TOKEN}
-    no_holders = {"blobs": {"receipts": 0}}
-    with PalletMarket(Rules.of(system.RULES_VERSION), "mainnet", people, faster=50, parameters=no_holders) as market:
+    """Holders have signed for the model, so the demand is an appeal to the validators."""
+    holders = [f"//Holder{number}" for number in range(3)]
+    people = dict.fromkeys(("//Solver", "//Verifier", *holders), 20_000 * TOKEN) | {"//Submitter": 50 * TOKEN}
+    with PalletMarket(Rules.of(system.RULES_VERSION), "mainnet", people, faster=50) as market:
+        for holder in holders:
+            market.holder(holder)
         market.price = 1
         market.solver("//Solver", bond=1_000 * TOKEN)
         market.verifier("//Verifier", bond=1_000 * TOKEN)

@@ -279,7 +279,8 @@ def add_time_to_waits(state: State, task_id: bytes, blocks: int) -> None:
     assert awaited is not None
     AWAITED.put(state, task_id, replace(awaited, allowance=awaited.allowance + blocks))
     now = system.CLOCK.get(state)
-    debts.put_debt(state, task_id, debts.Debt(task.solver, open=len(awaited.segments), since=now, used=0, fault=""))
+    debt = debts.Debt(debtor=task.solver, open=len(awaited.segments), since=now, used=0, fault="")
+    debts.put_debt(state, task_id, debt)
     ctx = Context(state, number=system.NUMBER.get(state), clock=now, author=bytes(32), parent_hash=bytes(32))
     for place, audit in enumerate(board.audits):
         if audit.status == OPENED:

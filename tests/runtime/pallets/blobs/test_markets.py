@@ -146,7 +146,7 @@ def jammed(market: PalletMarket, task: bytes) -> Iterator[None]:
 
 @pytest.mark.parametrize("preset", PRESETS)
 def test_a_submitter_that_jams_the_validators_only_delays_the_solvers_pay(preset: str) -> None:
-    with playing(preset) as market:
+    with playing(preset, disputes=SHORT_WEEK) as market:
         task = to_window(market)
         with jammed(market, task):
             demand(market, task, 2)
@@ -348,7 +348,7 @@ def test_a_demand_of_version_4_is_answered_after_the_upgrade_by_a_solver_without
 
 @pytest.mark.parametrize("preset", ["testnet", "mainnet"])
 def test_a_demand_of_version_4_that_is_ignored_after_the_upgrade_costs_the_stake(preset: str) -> None:
-    with playing(preset, version=4) as market:
+    with playing(preset, version=4, disputes=SHORT_WEEK) as market:
         task = to_window(market)
         market.set_conduct(SOLVER, offline=True)
         assert demand(market, task, 2) == [""]
