@@ -134,8 +134,11 @@ def require_right_end(market: PalletMarket, task: bytes, scenario: UpgradeScenar
     stake = record.estimate.solver_lock
     if scenario.winner:
         assert (record.status, market.slashes(task)[account(SOLVER)]) == ("pooled", stake)
-        assert gain(market, scenario.winner) > stake // 2 - FEES
-        assert market.step([(SUBMITTER, tasks.Cancel(task))])[0].ok
+        is_upgraded = market.rules.version == system.RULES_VERSION
+        reward = 0 if is_upgraded and scenario.begin is withhold else stake // 2  # nobody earns from silence
+        assert gain(market, scenario.winner) > reward - FEES
+        assert market.step([(SUBMITTER, tasks.Cancel(task))])[0].ok != is_upgraded  # it has had a proof
+        assert record.escrow == record.estimate.escrow
         assert gain(market, SUBMITTER) > -record.estimate.listing_fee - FEES
     else:
         assert (record.status, record.attempt, record.slashes) == ("settled", 1, ())

@@ -158,7 +158,7 @@ class World:
             times = self._slow_down(times)
         self.market = PalletMarket(rules, setting.preset, balances, seed, faster, times)
         self._faster = faster
-        self._scale_week()
+        self._scale_week(self.rules.version)
         if setting.election:  # the first votes come after the scaled waits, too
             governance = rules.governance.parameters(self.market.state)
             self._schedule_first_votes(governance.term_blocks, governance.launch_blocks)
@@ -265,15 +265,15 @@ class World:
 
     def upgrade(self, rules: Rules) -> None:
         """Continue under a later runtime version."""
+        self._scale_week(rules.version)  # the migration gives open disputes the week that a network has chosen
         self.rules = rules
         self.market.upgrade(rules)
-        self._scale_week()
 
-    def _scale_week(self) -> None:
+    def _scale_week(self, version: int) -> None:
         """Shorten the week to the setting's, as far as the game's other waits are shortened."""
         state = self.market.state
         network = self.rules.system.parameters(state)
-        if self.rules.version < WEEK_SINCE or network.block.instant_finality:
+        if version < WEEK_SINCE or network.block.instant_finality:
             return
         week = self.setting.week_hours * 3_600_000 // network.block.slot_milliseconds // self._faster
         clocks = replace(network.disputes, clock_blocks=max(week, network.disputes.reveal_blocks))

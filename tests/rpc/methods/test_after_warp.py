@@ -111,6 +111,9 @@ def test_an_index_that_an_earlier_release_began_after_a_warp_is_completed(
     assert read_present(view) == read_present(disputed_chain)
     timeline = disputed_chain.result("tasks_timeline", disputed_chain.task, 100)["items"]
     later = [entry for entry in timeline if int(entry["block"], 16) > target]
+    # Neither the blocks nor the state name the task of a placement that began before the warp, and has ended.
+    unknown = {entry["fields"].get("placement") for entry in timeline if entry not in later} - {None}
+    later = [entry for entry in later if entry["pallet"] != "blobs" or entry["fields"].get("placement") not in unknown]
     assert view.result("tasks_timeline", disputed_chain.task, len(later))["items"] == later
     curve = disputed_chain.result("tasks_progress", disputed_chain.task)
     assert view.result("tasks_progress", disputed_chain.task) == [

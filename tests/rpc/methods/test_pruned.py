@@ -142,7 +142,8 @@ def test_a_pruned_dispute_is_reconstructed_from_the_blocks_move_by_move(
     market.run_until(name, "training", "proved")
     market.verifier("//Verifier2")
     market.solver("//Solver1")
-    market.run_until(name, "settled")
+    root = market.run_until(name, "settled").final_root
+    market.chain.chain.submit(SUBMITTER, disputes.ReleaseModel(name, root))  # a kept model delays pruning
     view, task = View(market.chain, tmp_path), "0x" + name.hex()  # type: ignore[arg-type]
 
     def shown() -> list[Any]:
