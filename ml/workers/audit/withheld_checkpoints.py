@@ -532,13 +532,17 @@ def _place(
     answer = _hand_over(session, shared, key, demand, root, state, placed_layout)
     if demand.answered:
         return
+    model: tasks.KeptModel | None = session.chain.read(tasks.KEPT_MODELS, key.task)
     try:
         session.call("disputes", answer)
     except (CallFailed, SubmissionRefused):
         if session.chain.read(disputes.DEMANDS, key) is None:  # the submitter has its copy, and has released the model
             return
         raise
-    session.log.event("state_placed", task=key.task.hex(), segment=key.segment, tensors=len(state))
+    if model is not None and model.placement == demand.placement:
+        session.log.event("model_offered", task=key.task.hex(), tensors=len(placed_layout))
+    else:
+        session.log.event("state_placed", task=key.task.hex(), segment=key.segment, tensors=len(placed_layout))
 
 
 def _require_own_placement(key: disputes.DemandKey, demand: disputes.Demand) -> None:

@@ -15,7 +15,7 @@ import pytest
 from solvent.bench.market.harness import tasks as harness_tasks
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
-from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.harness.rules import VALIDATORS, Rules
 from solvent.bench.market.harness.tasks import TaskTerms, build_task, key_of
 from solvent.downloads.url_policy import Reach
 from solvent.errors import RateLimited
@@ -83,6 +83,17 @@ def send(market: PalletMarket, name: str, *calls: codec.Record) -> None:
     assert [outcome.error for outcome in sent if outcome.who == name] == [None] * len(calls)
 
 
+def placing(market: PalletMarket, task: bytes, spec: tasks.TaskSpec) -> tasks.PlaceData:
+    """Return the call that has the validators keep a task's samples, without which no worker is drawn."""
+    return tasks.PlaceData(task, len(market.hosts.blobs[spec.data_blob]))
+
+
+def corrupt_validators(market: PalletMarket) -> None:
+    """Let the validators sign for anything. Honest ones refuse a ciphertext as the samples of a public task."""
+    for name in VALIDATORS:
+        market.validator(name, "lie")
+
+
 def rotation(task: bytes, keys: Sequence[bytes]) -> groups.ChangeKeys:
     return groups.ChangeKeys(task, seal_keys(keys, map(account, WORKERS)), public_keys(keys)[-1])
 
@@ -107,7 +118,7 @@ def test_nothing_is_decrypted_for_a_task_with_copied_boxes(
         market.connection(OUTSIDER), private, mode=mode, precision=spec.precision, tau_max=spec.tau_max
     )
     with patch.object(encryption, "open_box", wraps=encryption.open_box) as decrypt:
-        send(market, OUTSIDER, call)
+        send(market, OUTSIDER, call, placing(market, copy, market.task(private).spec))
         require_declined(market, first_drawn, copy)
         for name in WORKERS:
             with pytest.raises(UntaggedKeys):
@@ -132,7 +143,9 @@ def test_samples_that_a_solver_has_decrypted_serve_no_task_that_names_their_root
         "own": [codec.replace(call, keys=own.keys, public=own.public)],
         "copied by a rotation": [call, rotation(copy, [key_of(OWNER), tag_key(OLD_KEY, account(OWNER))])],
     }
-    send(market, OUTSIDER, *calls[keys])
+    if keys == "none":
+        corrupt_validators(market)
+    send(market, OUTSIDER, *calls[keys], placing(market, copy, market.task(private).spec))
     require_declined(market, SOLVER, copy)
     assert not market.run_to_status(private, "settled").slashes
 
@@ -172,7 +185,9 @@ def test_a_folder_serves_no_other_task_that_gets_its_id(market: PalletMarket, ke
         "damaged": codec.replace(call, keys=tuple(codec.replace(key, box=bytes(len(key.box))) for key in call.keys)),
     }
     market.publish(market.order(OWNER, TERMS))
-    send(market, OUTSIDER, calls[keys])
+    if keys == "none":
+        corrupt_validators(market)
+    send(market, OUTSIDER, calls[keys], placing(market, task, spec))
     market.run(lambda: "declined" in session.log.names())
     assert not market.slashes(task)
     with pytest.raises(ReusedTaskId):
@@ -207,8 +222,11 @@ def test_an_updated_solver_finishes_an_untagged_task_and_nobody_begins_to_check_
         shutil.rmtree(folder_of(market, SOLVER, task))
     with market.fork() as updated:
         require_declined(updated, VERIFIER, task)
-        assert not updated.run_to_status(task, "settled").slashes
+        updated.play(lambda: False, 100)
+        assert "audit_accepted" not in updated.workers[VERIFIER].session.log.names()
         assert "recheck" not in updated.workers[WATCHER].session.log.names()
+        send(updated, OWNER, rotation(task, [OLD_KEY, key_of(OWNER)]))
+        assert not updated.run_to_status(task, "settled", blocks=3_000).slashes
 
 
 @pytest.mark.parametrize("challenger", [VERIFIER, WATCHER])
@@ -224,6 +242,8 @@ def test_an_updated_worker_finishes_its_audit_or_dispute_of_an_untagged_task(
             market.set_conduct(VERIFIER, verifier=verifier_strategy("acquit"))
             market.run(lambda: any(disputes.COMMITMENTS.items(market.state)))
     with market.fork() as updated:
+        if challenger == WATCHER:  # or it would try a move that it cannot make in every block of its week
+            updated.set_conduct(VERIFIER, offline=True)
         updated.run(lambda: account(SOLVER) in updated.slashes(task))
         assert account(challenger) not in updated.slashes(task)
 
@@ -276,7 +296,7 @@ def test_old_downloads_of_no_task_are_deleted_by_a_sweep_and_not_read_at_the_sta
 
 
 def test_a_rate_limit_on_asking_for_wanted_blobs_does_not_end_the_solvers_turn(market: PalletMarket) -> None:
-    market.run_to_status(market.submit(OWNER, TERMS), "proved")
+    market.run_to_status(market.submit(OWNER, TERMS), "auditing")
     solver = market.workers[SOLVER]
     with patch.object(solver.session.chain, "wanted_blobs", side_effect=RateLimited.of_http("node")) as ask:
         solver.turn()
