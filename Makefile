@@ -192,7 +192,7 @@ test-platforms: $(DEV)  ## Verify and replay in Windows' Python under Wine, and 
 		{ echo "Nothing was tested: it needs micromamba or conda, and apt-get install wine wine64"; exit 1; }
 	$(PYTEST) tests/platforms
 
-test-links: $(DEV)  ## As root: train large tasks over NAT, relays, delay and rate limits (about an hour, 6 GB)
+test-links: $(DEV)  ## As root: train large tasks over NAT, relays, delay, rate limits and outages (two hours, 6 GB)
 	@$(BIN)/python -c 'from tests.support.internet import is_possible; exit(not is_possible())' || \
 		{ echo "Nothing was tested: it needs root, /dev/net/tun, and apt-get install iproute2 nftables"; exit 1; }
 	$(PYTEST) --capture=no tests/links
