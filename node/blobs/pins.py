@@ -8,7 +8,7 @@ from solvent.node.blobs.catalog import list_keys
 from solvent.node.blobs.eviction import CACHED
 from solvent.runtime.pallets import blobs, proofs, tasks
 from solvent.runtime.pallets.proofs.demands import BACKLOG
-from solvent.runtime.pallets.tasks.calls import start_items
+from solvent.runtime.pallets.tasks.placing import start_items
 from solvent.runtime.state import State
 
 

@@ -52,14 +52,13 @@ class MakesFile:
 def test_a_pickle_in_place_of_a_tasks_data_is_declined_and_not_loaded(tmp_path: Path) -> None:
     trace = tmp_path / "loaded"
     data = pickle.dumps(MakesFile(trace))
-    with playing("testnet") as market:
+    with playing("dev") as market:  # elsewhere, validators refuse such data before a solver sees them
         line = market.connection(SUBMITTER)
         tiny = build_task(TaskTerms(), {})
         line.put_blob(tiny.scalars_blob, secret_key_of(SUBMITTER))
         spec = replace(tiny.spec, data_blob=line.put_blob(data, secret_key_of(SUBMITTER)))
         programs = encode(tiny.program.program), encode(tiny.init_program.program)
-        calls = tasks.Submit(encode(spec), *programs, ()), tasks.PlaceData(tasks.compute_task_id(spec), len(data))
-        assert all(sent.ok for sent in market.step([(SUBMITTER, call) for call in calls]))
+        assert market.step([(SUBMITTER, tasks.Submit(encode(spec), *programs, ()))])[0].ok
         market.run(lambda: "declined" in market.workers[SOLVER].session.log.names(), 500)
         assert "ArtifactError" in market.log()
         assert not trace.exists()

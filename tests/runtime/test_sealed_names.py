@@ -47,12 +47,15 @@ FIRST_VERSIONS = {
     "pallets.disputes.demands:compute_delivery_price": 4,
     "pallets.governance": 2,
     "pallets.nonces": 2,
+    "pallets.proofs.silence": 7,
     "pallets.tasks.options:weigh_options": 4,
     "pallets.tasks.programs:weigh_reading": 7,
+    "pallets.tasks.silence": 7,
     "pallets.tasks.spec:Options": 4,
     "pallets.tasks.storage:RETENTION": 2,
     "pallets.workers:RESERVED": 2,
     "pallets.workers:spare_bond": 2,
+    "pallets.workers.presence:find_silence": 7,
     "vm.check:Summary": 7,
 }
 """A module or definition that version 1 lacks -> the first version that has it."""

@@ -26,7 +26,7 @@ Calls
 -----
 - Anybody: ``submit`` and ``submit_counted`` (`calls`), ``submit_for`` (`private`), ``submit_with_options``,
   ``submit_with_requirements`` and ``submit_with_frozen`` (`options`). All go through `calls.enter`.
-- The submitter: ``place_data`` and ``place_unhosted`` (`placing`), ``cancel`` (`calls`), ``locate`` (`locations`),
+- The submitter: ``place_data``, ``place_unhosted`` and ``cancel`` (`calls`, `placing`), ``locate`` (`locations`),
   ``name`` (`names`).
 - The solver: ``accept``, ``decline`` and ``heartbeat`` (`calls`), ``attach_losses`` (`curves`).
 

@@ -10,7 +10,7 @@ from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, decode, rep
 from solvent.runtime.errors import CodecError, ProgramError
 from solvent.runtime.market_parameters import PARTS, MarketParameters, parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import balances, blobs, groups, system, workers
+from solvent.runtime.pallets import balances, groups, system, workers
 from solvent.runtime.pallets.tasks.accounting import escrow_reason, fee_of, pay
 from solvent.runtime.pallets.tasks.assignment import is_being_drawn, require_market_capacity, weigh_draw_check
 from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, TRAIN
@@ -25,6 +25,7 @@ from solvent.runtime.pallets.tasks.lifecycle import (
     seek_profile,
 )
 from solvent.runtime.pallets.tasks.models import price_model, store_model
+from solvent.runtime.pallets.tasks.placing import PlaceData, PlaceUnhosted, place_inputs, weigh_placing, weigh_unhosted
 from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate
 from solvent.runtime.pallets.tasks.programs import (
     check_bytes,
@@ -285,10 +286,17 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
     return task_id
 
 
-def start_items(state: State, task: bytes) -> tuple[blobs.Item, ...]:
-    """Return the blobs of a task's start state: its tensors or, for a private task, their encrypted packs."""
-    readers = groups.READERS.get(state, task)
-    return (STARTS.get(state, task) or ()) if readers is None else readers.start
+@PALLET.call(weight=CALLS["tasks.place_data"], load=weigh_placing)
+def place_data(ctx: Context, origin: AccountId, args: PlaceData) -> None:
+    """Place the task's data. No worker is drawn before, except on a chain with one author and no holders. It can be
+    repeated if too many signers have lost the data."""
+    place_inputs(ctx, origin, args.task, args.data_size, ())
+
+
+@PALLET.call(weight=weigh_unhosted, load=weigh_placing)
+def place_unhosted(ctx: Context, origin: AccountId, args: PlaceUnhosted) -> None:
+    """Place those of the task's data that neither its base model's hub nor its own URLs serve."""
+    place_inputs(ctx, origin, args.task, args.data_size, args.hosted)
 
 
 def awaits_solver(status: str) -> Callable[[State, bytes, Any], bool]:

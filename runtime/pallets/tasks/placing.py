@@ -8,17 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from solvent.runtime.codec import U32, U63, AccountId, Hash, Record
+from solvent.runtime.codec import U32, U63, Hash, Record
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups
-from solvent.runtime.pallets.tasks.calls import start_items
 from solvent.runtime.pallets.tasks.lifecycle import require_status, require_task
 from solvent.runtime.pallets.tasks.models import MODELS
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.pallets.tasks.storage import (
     LOCATIONS,
-    PALLET,
     POOLED,
     PROFILING,
     STARTS,
@@ -60,30 +58,25 @@ def list_inputs(
     return tuple(item for index, item in enumerate((samples, scalars, *start)) if item.size and index not in hosted)
 
 
-def _weigh(state: State, args: PlaceData | PlaceUnhosted) -> int:
+def weigh_placing(state: State, args: PlaceData | PlaceUnhosted) -> int:
     """Return the weight of listing the tensors of a task's start state, and of seating validators."""
     seating = 0 if blobs.is_on(state) else blobs.weigh_validators(state)
     return CALLS["tasks.submit.tensor"] * len(STARTS.get(state, args.task) or ()) + seating
 
 
-def _weigh_unhosted(args: PlaceUnhosted) -> int:
+def weigh_unhosted(args: PlaceUnhosted) -> int:
+    """Return the weight of a placement that leaves inputs out, besides `weigh_placing`."""
     return CALLS["tasks.place_unhosted"] + CALLS["tasks.submit.tensor"] * len(args.hosted)
 
 
-@PALLET.call(weight=CALLS["tasks.place_data"], load=_weigh)
-def place_data(ctx: Context, origin: AccountId, args: PlaceData) -> None:
-    """Place the task's data. No worker is drawn before, except on a chain with one author and no holders. It can be
-    repeated if too many signers have lost the data."""
-    _place(ctx, origin, args.task, args.data_size, ())
+def start_items(state: State, task: bytes) -> tuple[blobs.Item, ...]:
+    """Return the blobs of a task's start state: its tensors or, for a private task, their encrypted packs."""
+    readers = groups.READERS.get(state, task)
+    return (STARTS.get(state, task) or ()) if readers is None else readers.start
 
 
-@PALLET.call(weight=_weigh_unhosted, load=_weigh)
-def place_unhosted(ctx: Context, origin: AccountId, args: PlaceUnhosted) -> None:
-    """Place those of the task's data that neither its base model's hub nor its own URLs serve."""
-    _place(ctx, origin, args.task, args.data_size, args.hosted)
-
-
-def _place(ctx: Context, origin: bytes, task_id: bytes, data_size: int, hosted: Sequence[int]) -> None:
+def place_inputs(ctx: Context, origin: bytes, task_id: bytes, data_size: int, hosted: Sequence[int]) -> None:
+    """Open the placement of a task's inputs, without the ``hosted`` ones, for its submitter."""
     task = require_task(ctx.state, task_id)
     if origin != task.submitter:
         raise NotTheSubmitter(f"task {task_id.hex()} was submitted by another account")
