@@ -19,11 +19,12 @@ from solvent.runtime.pallets import (
     tasks,
     workers,
 )
+from solvent.runtime.pallets.proofs.search import is_unstaked
 from solvent.runtime.parameters import PARTS
 from tests.runtime.market import referee
 from tests.runtime.market.actors import due_calls, random_call
 from tests.runtime.market.availability_actors import receipts
-from tests.runtime.market.crowd import LAG, Crowd, heights
+from tests.runtime.market.crowd import LAG, VERIFIERS, Crowd, heights
 from tests.support.finality import finalized_by
 
 QUEUES = (
@@ -45,7 +46,10 @@ STRETCH = 16
 
 
 def play(seed: int, blocks: int) -> Crowd:
-    """So many blocks of a crowd's doings, and then silence of all but the validator until everything is over."""
+    """So many blocks of a crowd's doings, and then silence of all but the validator until no stake is locked.
+
+    Only proofs that lack a verifier are left then. So the workers return, until everything is over.
+    """
     crowd = Crowd(seed)
     room = system.parameters(crowd.state).block.normal_share
     for number in range(blocks):
@@ -57,15 +61,27 @@ def play(seed: int, blocks: int) -> Crowd:
     crowd.narrow_blocks(normal_share=room)
     crowd.is_watched = False
     for _ in range(600):
-        if not any(True for _ in crowd.live()) and not last_due(crowd):
-            return crowd
+        if not is_at_stake(crowd):
+            break
         crowd.author(*(act for act in receipts(crowd) if act[0] == "//Alice"))
+    assert not is_at_stake(crowd), "a stake or a task without a proof waits for ever"
+    for number in range(600):
+        if not any(True for _ in crowd.live()):
+            break
+        asks = [(name, workers.SetAsk("verifier", 400_000, 8)) for name in VERIFIERS] if number % 50 == 0 else []
+        crowd.author(*asks, *due_calls(crowd))
     assert not [task.status for _, task in crowd.live()], "not over"
     end = last_due(crowd) + LAG  # deadlines that demands had put off stay queued after their task's end
     while crowd.number <= end:
         crowd.author()
     assert not last_due(crowd), "a deadline of a task that is over is renewed"
     return crowd
+
+
+def is_at_stake(crowd: Crowd) -> bool:
+    """Whether anything is left but proofs that wait for verifiers, and lock no stake."""
+    is_locked = any(True for _ in workers.LOCKS.items(crowd.state))
+    return is_locked or not all(is_unstaked(crowd.state, name) for name, _ in crowd.live())
 
 
 def last_due(crowd: Crowd) -> int:

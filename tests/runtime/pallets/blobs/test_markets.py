@@ -53,9 +53,13 @@ def demand(market: PalletMarket, task: bytes, *segments: int) -> list[str]:
     return [one.code for one in sent[: len(segments)]]
 
 
+def deliver_model(market: PalletMarket, task: bytes) -> None:
+    market.run(lambda: bool(phase(market, task)) and not tasks.awaits_model(market.state, task))
+
+
 def serve_nothing(market: PalletMarket, task: bytes) -> None:
     """Let the solver deliver its model, and from then on answer demands without serving a byte."""
-    market.run(lambda: bool(phase(market, task)) and not tasks.awaits_model(market.state, task))
+    deliver_model(market, task)
     market.set_offline(SOLVER)
 
 
@@ -158,9 +162,9 @@ def test_a_verifier_outlasts_jammed_validators_and_is_paid(is_honest: bool) -> N
     with playing("testnet", disputes=SHORT_WEEK) as market:
         market.set_conduct(SOLVER, trains=is_honest, shares=False)
         task = market.submit(SUBMITTER, TaskTerms())
+        deliver_model(market, task)
         with jammed(market, task):
-            if not is_honest:
-                serve_nothing(market, task)
+            market.set_offline(SOLVER, not is_honest)
         (require_paid if is_honest else require_slashed)(market, task)
         assert gain(market, VERIFIER) > 0
 
