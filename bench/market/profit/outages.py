@@ -54,7 +54,10 @@ class Outages:
                 if type(event).__name__ == tactic.trigger:
                     for name in self._list_staked(event.task, tactic.how):
                         self._switch_off(name, tactic.size)
-        return [fault for event in events for fault in self._judge(event)]
+        faults = [fault for event in events for fault in self._judge(event)]
+        if faults:  # refuted verifiers never return, so further outages could leave the task none
+            self._tactics.clear()
+        return faults
 
     def _list_staked(self, task_id: bytes, role: str) -> list[str]:
         """Return a task's honest solver, or its honest verifiers that have given their verdicts."""
