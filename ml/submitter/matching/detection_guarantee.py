@@ -26,9 +26,10 @@ FROZEN_CONDITION = (
 HOURS_OFF = 16
 """The hours a day for which an estimate's example has honest verifiers switched off."""
 SEGMENTS = "Verifiers check the work in segments, the stretches between two checkpoints."
+WITHOUT_VERIFIER = "The task may then wait for ever. Before runtime version 8, it can be paid without an audit."
 OVERCOUNTED = (
     "The chain knows only a part of the memory that so large a program needs. It may count and draw verifiers that "
-    "have too little, and these decline. The task then does not wait for larger ones, and can be paid without an audit."
+    f"have too little, and these decline. {WITHOUT_VERIFIER}"
 )
 
 
@@ -77,6 +78,8 @@ class Guarantee:
     """Whether that is what its checkpoints need to be demanded."""
     may_be_overcounted: bool = False
     """Whether the chain's pool may include verifiers that ``pool`` leaves out for their memory."""
+    always_audits: bool = False
+    """Whether the chain settles no task before its audit is complete."""
 
     @property
     def assurance(self) -> Assurance:
@@ -113,8 +116,8 @@ class Guarantee:
                     f"enough verifiers support runtime version {tasks.FROZEN_SINCE}."
                 )
             warnings.append(
-                "This task's checkpoints are too large to be demanded on this network. A solver can withhold them and "
-                f"the model, and is then paid without an audit. {remedy}"
+                "This task's checkpoints are too large to be demanded on this network. A solver can withhold them. "
+                f"{WITHOUT_VERIFIER} {remedy}"
             )
         if self.may_be_overcounted:
             warnings.append(OVERCOUNTED)
@@ -135,8 +138,10 @@ class Guarantee:
         subject = "A single segment beyond the tolerance" if self._is_tolerant else "A single false segment"
         caught = f"{subject} is caught with probability"
         honest = f"{show_percent(self.honest_detection)} if its verifiers are honest"
-        if not self.pool.verifiers or not self.can_demand_states:
+        if not self.can_demand_states or not (self.pool.verifiers or self.always_audits):
             return f"{subject} may go unnoticed"
+        if not self.pool.verifiers:
+            return f"The task waits until a verifier can audit it. {caught} {honest}, and not at all if they collude"
         condition = f"if {show_percent(self.bad_share)} of all verifier stake is careless or colludes"
         least = show_percent(self.risk.detection)
         if is_narrow(self.pool):
@@ -216,7 +221,7 @@ def compute_guarantee(
     drawn = pools.estimate(spec, options)
     loss = estimate.solver_lock if is_slashable else 0
     segments, audits, verifiers = coverage_of(spec, options)
-    verifiers = min(verifiers, drawn.pool.verifiers)
+    verifiers = min(verifiers, max(drawn.pool.verifiers, 1 if pools.always_audits else 0))
     safe_stake = pools.compute_safe_stake(drawn)
     # A pool that has shrunk may have fewer members than the task asks for.
     fewest_verifiers = min(verifiers, _count_fewest(drawn.bonds, safe_stake))
@@ -252,6 +257,7 @@ def compute_guarantee(
         omits_frozen=pools.omits_frozen,
         fits_only_without_frozen=pools.fits_only_without_frozen,
         may_be_overcounted=has_small_verifiers and options.recompute and pools.has_deep_program,
+        always_audits=pools.always_audits,
     )
 
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
-from solvent.ml.submitter.matching.detection_guarantee import Guarantee, compute_guarantee
+from solvent.ml.submitter.matching.detection_guarantee import WITHOUT_VERIFIER, Guarantee, compute_guarantee
 from solvent.ml.submitter.matching.verifier_pools import Pools
 from solvent.ml.submitter.matching.worker_snapshot import read_overdue_leases
 from solvent.ml.training.precision.int8_programs import estimate_saving
@@ -40,7 +40,7 @@ DEFAULT_PRICE_LIMIT = 100
 """The highest price limit that a task gets by default, in nano-SOLV per gas."""
 NOTABLE_SAVING = 0.1
 """The share of the gas that int8 must save for an estimate to suggest it."""
-DECLINED_AUDIT = "The chain may pick smaller ones, which decline. The task can then be paid without an audit."
+DECLINED_AUDIT = f"The chain may pick smaller ones, which decline. {WITHOUT_VERIFIER}"
 
 
 def market_price(client: Client) -> int | None:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, cast
 
 from solvent.client import Client
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, build_state
+from solvent.ml.submitter.tasks.settled_audits import ALWAYS_AUDITED_SINCE
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import blobs, system, tasks, workers
@@ -136,6 +137,11 @@ class Pools:
     def has_leases(self) -> bool:
         """Whether the chain notices workers that go offline."""
         return not system.has_one_author(self._state)
+
+    @property
+    def always_audits(self) -> bool:
+        """Whether a proof waits for its verifiers, however long that takes."""
+        return system.RUNTIME_VERSION.get(self._state) >= ALWAYS_AUDITED_SINCE
 
     @cached_property
     def _smallest_bond(self) -> int:

@@ -23,6 +23,7 @@ from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import tasks, workers
+from tests.solvent.certificates.chains import VERIFIER
 from tests.support.notebook import Notebook
 from tests.support.submitting import price_task
 from tests.support.task_sources import NOTEBOOK_TASK
@@ -57,6 +58,17 @@ def test_only_a_request_for_a_sample_or_for_tolerant_mode_gets_a_sampled_audit(
     offers = [price_task(notebook.me, bundle, Request(**fields)) for fields in full + sampled]
     assert [offer.assurance.level for offer in offers] == ["full"] * 3 + ["sampled"] * 3
     assert [offer.spec.verifiers for offer in offers] == [1] * 6
+
+
+@pytest.mark.parametrize(("version", "words"), [(0, "The task waits until a verifier can"), (7, "may go unnoticed")])
+def test_an_estimate_without_verifiers_says_whether_the_task_waits_for_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bundle: Bundle, version: int, words: str
+) -> None:
+    with closing(Notebook(tmp_path, monkeypatch, version)) as notebook:
+        notebook.site.market.leave(VERIFIER)
+        text = price_task(notebook.me, bundle, Request()).assurance.text
+    assert words in text
+    assert ("with probability 100% if its verifiers are honest" in text) == (not version)
 
 
 def test_runtime_7_keeps_the_sampled_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bundle: Bundle) -> None:
