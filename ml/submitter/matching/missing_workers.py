@@ -8,9 +8,10 @@ from solvent.ml.submitter.matching.market import find_active, find_supporting
 from solvent.ml.submitter.matching.worker_snapshot import build_state, take_worker_snapshot
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import DispatchError
-from solvent.runtime.pallets import groups, tasks, workers
+from solvent.runtime.pallets import groups, system, tasks, workers
 from solvent.runtime.pallets.tasks.pool import compute_required_stake
 from solvent.runtime.pallets.workers import consent
+from solvent.runtime.pallets.workers.presence import ABSENCE_SINCE
 from solvent.runtime.releases.quotes import pool_as_of
 from solvent.runtime.state import State
 
@@ -39,7 +40,7 @@ def find_shortage(client: Client, task_id: bytes, task: tasks.Task) -> str:
 
     if requirements is not None and requirements.pool_stake:
         pool = _find_pool(state, task_id, task)
-        if pool is not None and pool.stake < (required := compute_required_stake(requirements.pool_stake, pool)):
+        if pool is not None and pool.stake < (required := _find_required_stake(client, requirements.pool_stake, pool)):
             return describe_shortage(pool.stake, required)
 
     # Without requirements, having any option asks for such a solver.
@@ -47,6 +48,16 @@ def find_shortage(client: Client, task_id: bytes, task: tasks.Task) -> str:
     if needs_slashable_solver and _has_only_unslashable_solvers(state):
         return f"a solver that can be slashed (none declares runtime version {consent.CONSENT_SINCE} or later)"
     return ""
+
+
+def _find_required_stake(client: Client, pool_stake: int, pool: tasks.Pool) -> int:
+    """Return the least stake that a task which requires ``pool_stake`` waits for."""
+    required = compute_required_stake(pool_stake, pool)
+    if client.read(system.RUNTIME_VERSION) >= ABSENCE_SINCE:
+        return required
+    leases = client.items(workers.LEASES)  # earlier runtimes also wait for verifiers that have stopped
+    lapsed = [key for key, lease in leases if key[1] == workers.VERIFIER and lease.has_lapsed]
+    return max(required, pool_stake - sum(client.read(workers.WORKERS, key).bond for key in lapsed))
 
 
 def _find_pool(state: State, task_id: bytes, task: tasks.Task) -> tasks.Pool | None:

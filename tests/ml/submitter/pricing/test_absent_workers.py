@@ -10,7 +10,7 @@ from solvent.ml.submitter.matching.missing_workers import find_shortage
 from solvent.ml.submitter.matching.worker_snapshot import build_state, take_worker_snapshot
 from solvent.ml.submitter.tasks.declines import read_declines
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, explain_allowlist_shortage
-from solvent.runtime.pallets import tasks, workers
+from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks.reserves import NO_RESERVES
 from solvent.runtime.pallets.workers import presence
 from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
@@ -59,6 +59,19 @@ def test_a_task_is_not_said_to_wait_for_verifiers_that_left_after_its_submission
     market.submit_task(pool_stake=2 * BOND)
     lapse(market, *VERIFIERS[:2])
     assert find_shortage(cast(Client, StateNode(market)), market.task_id, market.record) == ""
+
+
+def test_runtime_7_is_said_to_wait_for_verifiers_that_have_stopped() -> None:
+    market = PresenceMarket(solvers=0, verifiers=3)
+    market.submit_task(pool_stake=2 * BOND)
+    for name in VERIFIERS[:2]:
+        market.submit(name, workers.SetAsk(workers.VERIFIER, 1, 0))
+    client = cast(Client, StateNode(market))
+    assert find_shortage(client, market.task_id, market.record) == ""
+    state = market.state
+    system.RUNTIME_VERSION.put(state, presence.ABSENCE_SINCE - 1)
+    market.commit(state)
+    assert find_shortage(client, market.task_id, market.record).startswith("verifiers with")
 
 
 def test_a_snapshot_keeps_who_was_overdue_when_it_was_taken() -> None:
