@@ -21,7 +21,7 @@ from functools import partial
 from solvent.amounts import show_amount
 from solvent.client import BlobFailed, Client, Outcome
 from solvent.connection.blobs import limit_downloads
-from solvent.extrinsics.sending import Sender, describe_refusal, send_and_wait
+from solvent.extrinsics.sending import Sender, describe_refusal, send, send_and_wait
 from solvent.formats.half_precision import find_halves
 from solvent.ml.progress import transferring
 from solvent.ml.submitter.accounting.budget import price_demand
@@ -171,7 +171,7 @@ class Delivery:
         end = End(proof.manifest, proof.checkpoints[-1], is_settled=False)
         with suppress(SolventError, OSError):  # the placement then ends by itself
             if has_copy(self._client, task_id, end):
-                self._client.submit(secret_key, "disputes", disputes.ReleaseModel(task_id, end.root))
+                send(self._client, secret_key, "disputes", disputes.ReleaseModel(task_id, end.root))
 
     def _is_pausing(self, task_id: bytes, board: Board) -> bool:
         """Return whether the next download should wait, after several have failed."""
