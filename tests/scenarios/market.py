@@ -6,6 +6,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from solvent.bench.market.harness.connection import BlobsInMemory, InstantConnection
 from solvent.bench.market.harness.in_process import SUBMITTER, InProcessMarket
 from solvent.bench.market.harness.market import BALANCE, BOND, InlineJobs
@@ -24,6 +26,12 @@ HOLDERS = ("//Holder1", "//Holder2", "//Holder3", "//Holder4", "//Holder5", "//H
 BALANCES = dict.fromkeys((SUBMITTER, *RICH, *HOLDERS), BALANCE)
 SHORT_CLOCKS = {"disputes": {"clock_blocks": 60}}
 """Parameters for scenarios in which a player stays silent: its clock runs out after 60 blocks instead of 600."""
+
+
+def support_own_runtime(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let workers take all tasks of a `DirectChain`, such as full audits, although its runtime may not be sealed."""
+    for module in ("registration", "inputs.task_inputs"):
+        monkeypatch.setattr(f"solvent.ml.workers.{module}.worker_version", lambda version: version)
 
 
 class DirectChain(InstantConnection):

@@ -37,6 +37,8 @@ from tests.support.notebook import Notebook
 from tests.support.task_sources import BUDGET_TASK
 
 pytestmark = pytest.mark.extended
+LAST_DEMANDING = tasks.MODELS_SINCE - 1
+"""The last runtime version on which the submitter demands its model."""
 NEW_RUNS = [
     "submit COMPILED --wait --name public",
     "submit COMPILED --mode tolerant",
@@ -105,9 +107,13 @@ def words(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
 
 
 @pytest.fixture
-def payer(words: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Payer]:
+def payer(
+    words: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> Iterator[Payer]:
+    """A submitter on a runtime version: by default the newest, and `LAST_DEMANDING` in a test with ``demanded``."""
     monkeypatch.chdir(tmp_path)
-    with closing(Notebook(tmp_path, monkeypatch)) as notebook:
+    version = LAST_DEMANDING if "demanded" in request.fixturenames else getattr(request, "param", 0)
+    with closing(Notebook(tmp_path, monkeypatch, version)) as notebook:
         modules = [sys.modules[f"solvent.cli.task.{name}"] for name in ("submit", "train", "sweep", "evaluate")]
         for module in (*modules, run):
             monkeypatch.setattr(module, "Client", lambda _: notebook.client)
@@ -128,6 +134,7 @@ def test_a_run_finishes_within_the_lowest_budget_that_it_accepts(payer: Payer, l
     assert 0 < payer.most_spent <= budget
 
 
+@pytest.mark.parametrize("payer", [LAST_DEMANDING], indirect=True)
 def test_a_submission_with_a_budget_names_the_command_that_follows_it_within_that_budget(
     payer: Payer, words: dict[str, str]
 ) -> None:
@@ -151,12 +158,7 @@ def test_a_continued_run_stays_within_its_own_budget(payer: Payer, line: str) ->
 
 @pytest.fixture
 def demanded(payer: Payer, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
-    """The tasks whose models were demanded. No model can be downloaded before that.
-
-    The chain places none by itself, as before runtime version 8.
-    """
-    monkeypatch.setattr("solvent.runtime.pallets.tasks.calls.store_model", lambda *_: None)
-    monkeypatch.setattr(tasks, "MODELS_SINCE", tasks.MODELS_SINCE + 1)
+    """The tasks whose models were demanded. No model can be downloaded before that."""
     payer.notebook.site.market.validator("//Alice")  # it holds a demanded state
     demanded: list[bytes] = []
     fetch, demand = Delivery._fetch_with_keys, Delivery._demand

@@ -109,7 +109,7 @@ def test_a_verifier_that_is_removed_keeps_its_key_to_a_task_that_it_is_working_o
     with running_node(tmp_path / "node") as (_, client):
         owner = ("--from", "//Alice", "--url", client.url)
         offer = workers.Register("verifier", 10**13, 1, 4), workers.SetTerms("verifier", 10**13, private=True)
-        for call in (*offer, workers.Declare("verifier", system.RULES_VERSION)):
+        for call in (*offer, workers.Declare("verifier", system.RULES_VERSION), workers.TakeTolerant("verifier", True)):
             assert client.submit_and_wait(secret_key_of("//Bob"), "workers", call).ok
         invoke(group, "create", "friends", *owner)
         for who in ("//Bob", "//Dave"):

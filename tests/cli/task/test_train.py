@@ -29,7 +29,7 @@ from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, groups, tasks
-from tests.scenarios.market import SUBMITTER, Market
+from tests.scenarios.market import SUBMITTER, Market, support_own_runtime
 from tests.support.chain import account
 from tests.support.task_sources import TASK_IN_PARTS
 
@@ -56,6 +56,7 @@ def market(shared: Market, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> M
     """The commands talk to a chain in this process, whose workers get their turns while a command waits."""
     monkeypatch.setattr("solvent.cli.task.train.Client", lambda url: TurnTakingClient(shared.chain))
     monkeypatch.setattr(run, "Client", lambda url: TurnTakingClient(shared.chain))
+    support_own_runtime(monkeypatch)
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     wait_by(monkeypatch, shared, lambda name: shared.run_until(name, "settled"))
@@ -227,7 +228,7 @@ def test_a_part_that_became_more_expensive_than_agreed_is_not_submitted(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     known = count_tasks(market)
-    monkeypatch.setattr("solvent.ml.submitter.engine.quote.maximum_cost", lambda estimate: 1)
+    monkeypatch.setattr("solvent.ml.submitter.engine.quote.Quote.total", 1)
     monkeypatch.setattr("solvent.ml.submitter.launch.cost_cap.estimate_reserve", lambda run, quote: 0)
     refused = train(bundle, "--part", 2)
     assert (refused.exit_code, "the next task may cost" in refused.stderr) == (1, True)

@@ -38,6 +38,7 @@ def test_a_changed_challenge_window_is_explained_once(
     display = MagicMock()
     for name in ("Client", "KeyWatch", "fetch_update_ends", "secure_model", "show_payments", "take_snapshot"):
         monkeypatch.setattr(watch, name, MagicMock())
+    monkeypatch.setattr(watch, "describe_keeping", lambda *_: "")
     monkeypatch.setattr(watch, "Display", lambda: display)
     monkeypatch.setattr(watch, "follow", lambda *_: snapshots)
 

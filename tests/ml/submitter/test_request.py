@@ -17,6 +17,7 @@ from solvent.ml.submitter.request import DEFAULT_REQUEST, TASK_OPTIONS
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.submitter.train_call.reuse.request_text import describe_terms
+from solvent.runtime.pallets import tasks
 from tests.ml.submitter.honest_market import open_market
 from tests.scenarios.market import SUBMITTER
 from tests.support.chain import secret_key_of
@@ -120,4 +121,5 @@ def test_every_option_survives_the_journal(tmp_path: Path, monkeypatch: pytest.M
         request = replace(request, price_limit=request.price_limit or 50)  # or else the run fills one in
         run = Run.create(secret_key_of(SUBMITTER), client, bundle, request=request)
         run.journal.write(run.folder)
-        assert Run.open(run.folder, SUBMITTER, client).request == request
+        level = request.assurance or (tasks.SAMPLED if request.audits or request.mode == tasks.TOLERANT else tasks.FULL)
+        assert Run.open(run.folder, SUBMITTER, client).request == replace(request, assurance=level)

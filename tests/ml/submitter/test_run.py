@@ -638,7 +638,7 @@ def test_an_adopted_task_that_the_chain_has_pruned_is_replaced_only_on_request(
 def test_a_run_goes_back_to_the_round_of_an_interim_task_that_the_chain_has_pruned(
     compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    client = open_market(tmp_path)
+    client = open_market(tmp_path, has_validator=True)
     run = start(client, compiled, Shards(2, 1, "mean"))
     run.set_budget(100)
     next(run.rounds())

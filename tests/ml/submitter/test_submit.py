@@ -160,7 +160,7 @@ def test_without_a_solver_a_task_waits_and_is_cancelled(home: None, bundle: Bund
     with running_node(tmp_path) as (_, client), Submitter("//Alice", client) as me:
         run = submit_task(me, bundle)
         (task,) = run.submit_round()
-        assert str(take_snapshot(client, task)) == "waiting for a solver"
+        assert str(take_snapshot(client, task)) == "waiting for a solver with runtime version 8"
         with pytest.raises(WaitTimedOut, match="not finished after 0 seconds"):
             run.result(timeout=0)
         with pytest.raises(IncompatibleStart, match="is pooled; it can be continued once it is settled"):

@@ -166,7 +166,7 @@ def test_the_tutorials_program_trains_a_table(
     output = join_lines(capsys.readouterr().out)
     assert output.startswith("The target is 'kind' (0 iris, 1 lily, 2 rose).\n")
     assert "loss(model(input=features), kind). The input columns (features) are 'stem', 'petal', 'leaf', 'w" in output
-    assert "your own loop.\n75 updates of 64 samples cost at most 0.2" in output
+    assert "your own loop.\n75 updates of 64 samples cost at most 0.2" in output, output
     assert "SOLV in transaction fees; on 30 held-out samples: accuracy " in output
 
 
@@ -189,7 +189,7 @@ def test_nothing_is_paid_without_a_budget_or_an_answer(me: Submitter, monkeypatc
         solvent.train(*call, epoch=3, budget=2)
     with pytest.raises(BudgetExceeded, match=r"more than `budget` 0\.0001 SOLV"):
         solvent.train(*call, steps=7, budget=0.0001)
-    with pytest.raises(InvalidRequest, match=r"`budget=0\.[34]\d?`"):
+    with pytest.raises(InvalidRequest, match=r"`budget=0\.[23]\d?`"):
         solvent.train(*call, steps=7)
     monkeypatch.setattr("builtins.input", lambda question: "n")
     with pytest.raises(BudgetExceeded, match="nothing was submitted"):

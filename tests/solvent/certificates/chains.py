@@ -42,7 +42,7 @@ from solvent.runtime import merkle
 from solvent.runtime.block import Seal, header_hash, seal_message
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import proofs, system
+from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.releases.versions import draft_version, import_runtime
 from solvent.runtime.vm.check import decode_program
 from tests.solvent.lying_node import Node, client_of
@@ -99,6 +99,12 @@ class Site:
         self.market.run(lambda: self.ledger.finalized_number >= settled)
         return name
 
+    def release_models(self) -> None:
+        """Release the models that the network keeps, as a client does. The chain prunes no task before that."""
+        for name in list(tasks.KEPT_MODELS.keys(self.market.state)):
+            release = disputes.ReleaseModel(name, self.market.task(name).final_root)
+            self.market.session(SUBMITTER, "submitter").call("disputes", release)
+
     def settle_with(self, model_format: ModelFormat, plan: TaskTerms) -> bytes:
         """Settle a task whose submitter states any format."""
         with mock.patch.object(harness, "START", decode_program(with_format(encode(harness.START), model_format))):
@@ -148,6 +154,7 @@ def shorten_retention(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def prune_settled(site: Site) -> None:
     """Run a chain with a short retention until it has pruned its settled tasks, and its node every state with them."""
+    site.release_models()
     site.market.chain.skip(RETENTION + 1)
     pruned = site.ledger.head_number
     site.ledger.store.window = 1

@@ -137,6 +137,7 @@ def test_a_pruned_record_comes_from_the_settling_block_and_must_match_its_hash(t
     with pruning_after(system.RULES_VERSION, 10):
         name = site.settle()
         site.certify(name, tmp_path / "fresh")
+        site.release_models()
         site.market.play(lambda: False, 15)
     assert SETTLEMENTS.get(site.market.state, name) is None
     folder = site.certify(name, tmp_path / "archive", has_bundle=False)

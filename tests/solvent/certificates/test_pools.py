@@ -120,6 +120,7 @@ def test_a_pruned_pool_is_proved_by_an_archive_node_and_unknown_elsewhere(tmp_pa
         first = site.settle()
         name = site.settle(PLAN._replace(base=first))
         fresh = site.certify(name, tmp_path / "fresh")
+        site.release_models()
         site.market.play(lambda: False, 45)
     state = site.market.state
     assert not list(proofs.POOLS.keys(state))
@@ -182,6 +183,7 @@ def test_a_verifier_that_declined_is_warned_of_although_the_pool_was_wide(
         verify_task(connection, secret_key_of(SUBMITTER), name, say=notices.append)
         assert "Warning: 1 verifier that was drawn declined" in " ".join(notices)
         folders = [site.certify(name, tmp_path / "fresh")]
+        site.release_models()
         market.play(lambda: False, 15)
     if version > 4:
         folders.append(site.certify(name, tmp_path / "archive"))

@@ -43,6 +43,7 @@ def settle_and_prune(folder: Path, version: int) -> Settled:
     site = start_development(folder, version if version < system.RULES_VERSION else 0)
     with pruning_after(version, 10):
         settled = settle(site, folder)
+        site.release_models()
         site.market.play(lambda: False, 15)
     assert proofs.PROOFS.get(site.market.state, settled.task) is None
     return settled

@@ -186,10 +186,12 @@ def test_a_submitter_proves_a_wrong_ciphertext_that_its_verifier_missed(monkeypa
 
 
 @pytest.mark.parametrize(
-    "terms", [TaskTerms(), TaskTerms(audits=1, full_audit=True, segments=4)], ids=["sampled", "full"]
+    "terms", [TaskTerms(), TaskTerms(audits=1, full_audit=True, segments=4, fee=100 * TOKEN)], ids=["sampled", "full"]
 )
 def test_a_submitter_appeals_if_holders_sign_for_its_model_and_do_not_serve_it(terms: TaskTerms) -> None:
     with playing("mainnet") as market:
+        market.solver(SOLVER, price=1)
+        market.verifier(VERIFIER, price=1)
         market.set_conduct(SOLVER, shares_model=False)
         task = market.submit(SUBMITTER, terms)
         market.run_to_status(task, "training")

@@ -64,7 +64,7 @@ def test_the_refusal_comes_first_names_a_sufficient_budget_and_spares_a_paid_scr
     printed = capsys.readouterr().out
     assert printed.count(COMPARED) == 1
     before_paying = printed[printed.index("8 updates of 4 samples") : printed.index("'Linear' is trained")]
-    assert "\nEverybody can read the data, and the trained model.\nThe work is spot-checked: " in before_paying
+    assert "\nEverybody can read the data, and the trained model.\nThe work is checked in full: " in before_paying
     assert not re.search("stake|pool|gas", before_paying)
 
     loaded = train(notebook, 0.001)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -21,7 +22,7 @@ from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.submitter.engine.cache_limit import LIMIT_VARIABLE, prune_weights
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, NothingTrained
-from solvent.ml.submitter.tasks.results import Trained
+from solvent.ml.submitter.tasks.results import Trained, kept_folder
 from solvent.ml.submitter.tasks.task_files import compile_into, tasks_folder
 from solvent.ml.submitter.train_call import stages, user_objects
 from solvent.ml.submitter.train_call.reuse import fingerprint, identity
@@ -144,6 +145,8 @@ def test_a_paid_call_is_repeated_after_its_frozen_weights_are_pruned(notebook: N
     model = build()
     model[0].requires_grad_(False)
     train(notebook, model)
+    assert prune_weights(0) == 0, "the result that this machine keeps needs them"
+    shutil.rmtree(kept_folder())
     assert prune_weights(0) == model[0].weight.nbytes
 
     with pytest.warns(NothingTrained):
