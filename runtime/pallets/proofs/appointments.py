@@ -31,7 +31,7 @@ from solvent.runtime.pallets.proofs.board import (
     watch_verifier,
 )
 from solvent.runtime.pallets.proofs.events import AuditOpened, VerifierDrawn, WitnessCalled
-from solvent.runtime.pallets.proofs.overdue import release_stakes, staked_blocks
+from solvent.runtime.pallets.proofs.overdue import compute_week_start, release_stakes, staked_blocks
 from solvent.runtime.pallets.proofs.pools import Shortage, apply_wait, is_wait_over, note_pool
 from solvent.runtime.pallets.proofs.rewards import offered_jackpot, pay_pot_for
 from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, list_vacant_places, note_overwritten, search_of
@@ -283,7 +283,7 @@ def _next_draw(ctx: Context, task_id: bytes, board: Board, market: MarketParamet
     A draw also follows the end of the first week, which unlocks the solver's stake.
     """
     since = tasks.next_draw(ctx, market, ctx.clock - board.begun)
-    week_end = search_of(ctx.state, task_id, board).begun + staked_blocks(system.parameters(ctx.state))
+    week_end = compute_week_start(ctx, task_id, board) + staked_blocks(system.parameters(ctx.state))
     return min(since, max(week_end, ctx.number)) if ctx.clock < week_end else since
 
 

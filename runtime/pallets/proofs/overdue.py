@@ -2,8 +2,8 @@
 
 Nothing settles unaudited, and a refund would give the model away. So a task can wait for ever, but no stake does:
 
-- The solver's is unlocked a week after the search began. A private task also pays its solver then, since its submitter
-  chose the verifiers and the keys.
+- The solver's is unlocked a week after the search began, without the time for which demanded states were held back.
+  A private task also pays its solver then, since its submitter chose the verifiers and the keys.
 - That of a verifier that has passed is unlocked a week after its verdict. Its pass still counts, and is paid at
   settlement. Its witness takes no bets, which could win nothing.
 
@@ -16,6 +16,7 @@ from __future__ import annotations
 from solvent.runtime.codec import AccountId, Hash, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import groups, system, tasks, workers
+from solvent.runtime.pallets.proofs.debts import count_delay
 from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, search_of
 from solvent.runtime.pallets.proofs.storage import DRAWN, PALLET, PASSED, UNDECIDED, Board
 from solvent.runtime.pallets.tasks import Task
@@ -36,6 +37,15 @@ def staked_blocks(network: Parameters) -> int:
     return max(week_blocks(network), network.market.verifier_search_blocks)
 
 
+def compute_week_start(ctx: Context, task_id: bytes, board: Board) -> int:
+    """Return the clock height from which a solver's week counts.
+
+    Demands postpone it. Otherwise a cheat could withhold a state for most of the week, and deliver it when its verifier
+    has switched off.
+    """
+    return search_of(ctx.state, task_id, board).begun + count_delay(ctx, task_id)
+
+
 def release_stakes(ctx: Context, task_id: bytes, task: Task, board: Board) -> Board:
     """Unlock the stakes that have waited for a week, and return the board, which the caller stores.
 
@@ -44,7 +54,7 @@ def release_stakes(ctx: Context, task_id: bytes, task: Task, board: Board) -> Bo
     """
     week = staked_blocks(system.parameters(ctx.state))
     search = search_of(ctx.state, task_id, board)
-    age = ctx.clock - search.begun
+    age = ctx.clock - compute_week_start(ctx, task_id, board)
     undecided = [audit.status for audit in board.audits if audit.status in UNDECIDED]
     if age < week or any(status != DRAWN or age < 2 * week for status in undecided):
         return board

@@ -1,0 +1,48 @@
+"""Where the week, the endless search and what is placed meet, on the presets' amounts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.pallets import PalletMarket
+from solvent.bench.market.harness.tasks import TaskTerms
+from solvent.runtime.pallets import workers
+from solvent.runtime.pallets.proofs.board import AWAITED
+from tests.runtime.pallets.blobs.preset_markets import SOLVER, SUBMITTER, VERIFIER, phase, playing
+
+WEEK = 2_800
+DAY = WEEK // 7
+FULL = TaskTerms(segments=2, interval=2, audits=1, full_audit=True)
+
+
+@contextmanager
+def short_week(preset: str) -> Iterator[PalletMarket]:
+    with playing(
+        preset, disputes={"clock_blocks": WEEK}, consensus={"epoch_slots": 100_000}, market={"forced_rarity": 2**31}
+    ) as market:
+        yield market
+
+
+def wait(market: PalletMarket, blocks: int) -> None:
+    market.play(lambda: False, blocks)
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_a_cheat_does_not_use_up_its_week_by_withholding_a_state() -> None:
+    with short_week("testnet") as market:
+        market.set_conduct(SOLVER, false_segments=(2,), shares=False, delivers=False)
+        task = market.submit(SUBMITTER, TaskTerms(segments=2, interval=2, audits=2, readers=(SOLVER, VERIFIER)))
+        market.run(lambda: AWAITED.contains(market.state, task))
+        market.set_conduct(VERIFIER, offline=True)
+        wait(market, 5 * DAY)
+        market.set_conduct(SOLVER, delivers=True)
+        market.run(lambda: phase(market, task) == "searching")
+        wait(market, 2 * DAY)
+        assert not [payment for payment in market.task(task).payments if payment.account == account(SOLVER)]
+        assert workers.locked(market.state, account(SOLVER), task) > 0
+        market.run(lambda: not workers.locked(market.state, account(SOLVER), task), WEEK)
