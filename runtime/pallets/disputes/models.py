@@ -43,6 +43,7 @@ from solvent.runtime.pallets.proofs.board import (
     start_search,
 )
 from solvent.runtime.pallets.proofs.challenges import doom
+from solvent.runtime.pallets.proofs.overdue import UNAUDITED_DAYS
 from solvent.runtime.pallets.proofs.storage import PLACED_STATES, SEARCHING
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.models import (
@@ -59,9 +60,6 @@ from solvent.runtime.pallets.tasks.models import (
 from solvent.runtime.parameters import Parameters, day_blocks, week_blocks
 from solvent.runtime.state import Map, State
 from solvent.runtime.weights import CALLS
-
-UNAUDITED_DAYS = 30
-"""For how long the model of a proof is kept that lacks a verifier."""
 
 
 class ReleaseModel(Record):

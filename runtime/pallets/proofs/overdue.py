@@ -6,6 +6,8 @@ Nothing settles unaudited, and a refund would give the model away. So a task can
   A private task also pays its solver then, since its submitter chose the verifiers and the keys.
 - That of a verifier that has passed is unlocked a week after its verdict. Its pass still counts, and is paid at
   settlement. Its witness takes no bets, which could win nothing.
+- After `UNAUDITED_DAYS`, the task's data and demanded states are released, with the bonds and the room of those who
+  keep them. A later verifier needs the data from the submitter or the solver.
 
 If such a proof is voided later, the escrow pays its audits. The rest is too little for another attempt, so the task
 fails (`verdicts`).
@@ -15,15 +17,17 @@ from __future__ import annotations
 
 from solvent.runtime.codec import AccountId, Hash, replace
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import groups, system, tasks, workers
+from solvent.runtime.pallets import blobs, groups, system, tasks, workers
 from solvent.runtime.pallets.proofs.debts import count_delay
 from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, search_of
-from solvent.runtime.pallets.proofs.storage import DRAWN, PALLET, PASSED, UNDECIDED, Board
+from solvent.runtime.pallets.proofs.storage import DRAWN, PALLET, PASSED, PLACED_STATES, UNDECIDED, Board
 from solvent.runtime.pallets.tasks import Task
-from solvent.runtime.parameters import Parameters, week_blocks
+from solvent.runtime.parameters import Parameters, day_blocks, week_blocks
 from solvent.runtime.state import Map, State
 from solvent.runtime.weights import CALLS
 
+UNAUDITED_DAYS = 30
+"""For how long others keep the data and the model of a proof that lacks a verifier."""
 MOST_UNSTAKED = 64
 """The most tasks in one entry of `UNSTAKED`. The oldest give way."""
 
@@ -63,6 +67,8 @@ def release_stakes(ctx: Context, task_id: bytes, task: Task, board: Board) -> Bo
         if groups.is_private(ctx.state, task_id):
             tasks.pay(ctx, task, task.solver, workers.SOLVER, task.estimate.gas * task.price)
         _unstake(ctx, task_id, task.solver, workers.SOLVER)
+    if not undecided and age >= UNAUDITED_DAYS * day_blocks(system.parameters(ctx.state)):
+        blobs.release_all(ctx, (task_id, *(PLACED_STATES.get(ctx.state, task_id) or ())))
     audits = list(board.audits)
     for place, audit in enumerate(audits):
         is_due = audit.status == PASSED and ctx.clock >= audit.sealed + week

@@ -16,7 +16,7 @@ from solvent.ml.workers.audit import withheld_checkpoints
 from solvent.runtime.codec import Record
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks, workers
-from solvent.runtime.pallets.disputes.models import UNAUDITED_DAYS
+from solvent.runtime.pallets.proofs.overdue import UNAUDITED_DAYS
 from solvent.runtime.parameters import MAINNET, TOKEN, day_blocks
 from solvent.runtime.vm.check import check_program
 from tests.runtime.market.market import init_program, training_program

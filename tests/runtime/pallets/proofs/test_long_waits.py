@@ -10,9 +10,9 @@ import pytest
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.tasks import TaskTerms
-from solvent.runtime.pallets import workers
+from solvent.runtime.pallets import blobs, tasks, workers
 from solvent.runtime.pallets.proofs.board import AWAITED
-from tests.runtime.pallets.blobs.preset_markets import SOLVER, SUBMITTER, VERIFIER, phase, playing
+from tests.runtime.pallets.blobs.preset_markets import HOLDERS, SOLVER, STRANGER, SUBMITTER, VERIFIER, phase, playing
 
 WEEK = 2_800
 DAY = WEEK // 7
@@ -46,3 +46,22 @@ def test_a_cheat_does_not_use_up_its_week_by_withholding_a_state() -> None:
         assert not [payment for payment in market.task(task).payments if payment.account == account(SOLVER)]
         assert workers.locked(market.state, account(SOLVER), task) > 0
         market.run(lambda: not workers.locked(market.state, account(SOLVER), task), WEEK)
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_an_endless_search_keeps_neither_room_nor_a_holders_bond_for_ever() -> None:
+    with short_week("mainnet") as market:
+        task = market.submit(SUBMITTER, FULL)
+        market.run_to_status(task, "training")
+        market.leave(VERIFIER)
+        market.run(lambda: bool(phase(market, task)) and not tasks.awaits_model(market.state, task))
+        market.set_conduct(SOLVER, offline=True)
+        wait(market, 29 * DAY)
+        assert blobs.status(market.state, task) == "placed"
+        wait(market, 4 * DAY)
+        assert not list(blobs.PLACEMENTS.keys(market.state))
+        holders = (blobs.HOLDERS.get(market.state, account(name)) for name in HOLDERS)
+        assert not any(holder.locked for holder in holders if holder)
+        market.verifier(STRANGER)
+        market.run_to_status(task, "settled", blocks=WEEK)
