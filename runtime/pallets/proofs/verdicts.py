@@ -38,7 +38,7 @@ from solvent.runtime.pallets.proofs.board import (
 )
 from solvent.runtime.pallets.proofs.debts import debt_of
 from solvent.runtime.pallets.proofs.events import ProofVoided, VerifierRefuted
-from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, MAXIMUM_WINNERS, Loss, LossKey, is_forfeit
+from solvent.runtime.pallets.proofs.lost_disputes import EMPTY_LOSS, LOSSES, MAXIMUM_WINNERS, Loss, LossKey, is_forfeit
 from solvent.runtime.pallets.proofs.rewards import pot_due
 from solvent.runtime.pallets.proofs.search import is_unstaked
 from solvent.runtime.pallets.proofs.storage import (
@@ -58,6 +58,7 @@ from solvent.runtime.pallets.proofs.storage import (
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.accounting import SlashSplit
 from solvent.runtime.pallets.tasks.duties import MISSED_MOVE, TRAIN
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -178,13 +179,22 @@ def contradicts(audit: Audit, segments: Collection[int]) -> bool:
 
 
 def _end_attempt(ctx: Context, task_id: bytes, task: Task, board: Board, challengers: Sequence[bytes]) -> None:
-    """Close a void board and drop its solver. Its verifiers and winning challengers may not solve the task either."""
+    """Close a void board and drop its solver. Its verifiers and winning challengers may not solve the task either.
+
+    A solver that was only away when its model was due has used the attempt, but may be drawn again.
+    """
+    key = LossKey(task=task_id, attempt=board.attempt, loser=task.solver)
+    is_only_late = tasks.is_model_withheld(ctx.state, task_id) and LOSSES.get(ctx.state, key) == EMPTY_LOSS
+    is_away = is_only_late and presence.is_absent(ctx.state, task.solver, workers.SOLVER)
     close(ctx, task_id, board, VOID)
     reviewers = [*(audit.verifier for audit in board.audits), *challengers]
     new_reviewers = [account for account in dict.fromkeys(reviewers) if account not in task.reviewers]
     task = replace(task, reviewers=(*task.reviewers, *new_reviewers))
     if is_unstaked(ctx.state, task_id):  # the escrow no longer covers an attempt
         tasks.fail(ctx, task, "proof refuted after the solver's stake was unlocked")
+    elif is_away and task.attempt < workers.parameters(ctx.state).maximum_attempts:
+        LOSSES.delete(ctx.state, key)  # `prune_proof` finds only those of excluded solvers
+        tasks.pass_over(ctx, task, task.solver, tasks.enter_pool, "model not delivered", accepted=True)
     else:
         tasks.drop_solver(ctx, task, "proof refuted")
 

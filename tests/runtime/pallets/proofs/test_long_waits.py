@@ -10,7 +10,7 @@ import pytest
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.tasks import TaskTerms
-from solvent.runtime.pallets import blobs, tasks, workers
+from solvent.runtime.pallets import blobs, proofs, tasks, workers
 from solvent.runtime.pallets.proofs.board import AWAITED
 from tests.runtime.pallets.blobs.preset_markets import HOLDERS, SOLVER, STRANGER, SUBMITTER, VERIFIER, phase, playing
 
@@ -65,3 +65,17 @@ def test_an_endless_search_keeps_neither_room_nor_a_holders_bond_for_ever() -> N
         assert not any(holder.locked for holder in holders if holder)
         market.verifier(STRANGER)
         market.run_to_status(task, "settled", blocks=WEEK)
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_the_only_solver_gets_its_task_again_if_it_was_off_before_its_model_was_delivered() -> None:
+    with short_week("testnet") as market:
+        task = market.submit(SUBMITTER, FULL)
+        market.run(lambda: bool(phase(market, task)))
+        market.set_conduct(SOLVER, offline=True)
+        market.run(lambda: phase(market, task) == "void")
+        market.set_conduct(SOLVER, offline=False)
+        ended = market.run_to_status(task, "settled", "expired")
+        assert (ended.status, ended.solver) == ("settled", account(SOLVER))
+        assert not list(proofs.LOSSES.keys(market.state))
