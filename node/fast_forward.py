@@ -63,10 +63,9 @@ def _awaits_draw(state: State, task_id: bytes) -> bool:
     task = tasks.require_task(state, task_id)
     if task.status == POOLED:
         return task.pooled == system.NUMBER.get(state)
-    if task.status == PROVED:
-        proof = proofs.PROOFS.get(state, task_id)
-        return proof is not None and proof.registered == system.NUMBER.get(state)
     board = proofs.AUDITS.get(state, task_id)
+    if task.status == PROVED and board is not None:  # its search begins again when its model is placed
+        return board.begun == system.NUMBER.get(state) and not proofs.SHORTAGES.contains(state, task_id)
     if task.status != AUDITING or board is None:
         return False
     return bool(board.audits) and all(audit.status in (ACCEPTED, SEALED) for audit in board.audits)

@@ -13,6 +13,7 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import VALIDATORS
 from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.ml.workers.audit import withheld_checkpoints
+from solvent.node.fast_forward import is_draw_due
 from solvent.runtime.codec import Record
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks, workers
@@ -89,6 +90,14 @@ def test_the_model_outlasts_its_solver_by_a_week_and_the_escrow_pays_its_keepers
         wait(market, 20)
         assert not blobs.status(market.state, placement)
         assert not [*tasks.KEPT_MODELS.items(market.state), *disputes.DEMANDS.items(market.state)]
+
+
+def test_a_development_node_hurries_the_draw_that_follows_the_delivery() -> None:
+    with proved("dev") as (market, task):
+        market.run(lambda: not tasks.awaits_model(market.state, task))
+        assert proofs.PROOFS.get(market.state, task).registered < market.number
+        assert market.task(task).status == "proved"
+        assert is_draw_due(market.state)
 
 
 def test_a_model_costs_at_most_12_solv_a_gib() -> None:
