@@ -139,7 +139,7 @@ def jammed(market: PalletMarket, task: bytes) -> Iterator[None]:
     for store in stores:
         store.capacity = 0
     yield
-    market.run(lambda: any(one.answered for _, one in disputes.DEMANDS.items(market.state)))
+    market.run(lambda: any(one.answered and one.open for _, one in disputes.DEMANDS.items(market.state)))
     board = proofs.AUDITS.get(market.state, task)
     end = max(board.window, *(audit.deadline for audit in board.audits))
     market.run(lambda: market.clock > end + 100)
@@ -158,15 +158,15 @@ def test_a_submitter_that_jams_the_validators_only_delays_the_solvers_pay(preset
 
 
 @pytest.mark.parametrize("is_honest", [True, False])
-def test_a_verifier_outlasts_jammed_validators_and_is_paid(is_honest: bool) -> None:
+def test_a_verifier_outlasts_jammed_validators_and_is_paid_for_a_verdict(is_honest: bool) -> None:
     with playing("testnet", disputes=SHORT_WEEK) as market:
-        market.set_conduct(SOLVER, trains=is_honest, shares=False)
+        market.set_conduct(SOLVER, false_segments=() if is_honest else range(2, 11), shares=False)
         task = market.submit(SUBMITTER, TaskTerms())
         deliver_model(market, task)
         with jammed(market, task):
             market.set_offline(SOLVER, not is_honest)
         (require_paid if is_honest else require_slashed)(market, task)
-        assert gain(market, VERIFIER) > 0
+        assert (gain(market, VERIFIER) > 0) == is_honest, "a solver's silence rewards nobody"
 
 
 def test_junk_that_takes_every_seat_neither_blocks_a_demand_nor_cancels_a_task() -> None:
@@ -286,8 +286,9 @@ def test_a_verifier_declines_an_audit_whose_states_it_could_not_keep() -> None:
         market.workers[VERIFIER].session.reservations.limits = Limits(
             2**40, tasks.FOOTPRINTS.get(market.state, task).disk
         )
+        market.run(lambda: "NoRoom" in market.log(), 500)
+        market.verifier(STRANGER)
         require_paid(market, task)
-        assert "NoRoom" in market.log()
         assert -TOKEN // 10 < gain(market, VERIFIER) < 0
 
 

@@ -174,7 +174,7 @@ def test_a_solver_that_undeclares_after_the_draw_and_withholds_a_state_loses_its
         system.PARAMETERS.put(state, replace(network, disputes=replace(network.disputes, clock_blocks=140)))
         market.chain.commit(state)
         market.solver(CHEAT, "corrupt", step=18, bond=50 * BOND)
-        market.verifier(HONEST[0])
+        market.verifier(HONEST[0], bond=BOND)
         market.set_conduct(CHEAT, shares=False, filter=withhold)
         task = submit(market, TaskTerms(audits=10), tasks.Requirements(slashable=True))
         assert market.play(lambda: market.task(task).status == "assigned", 200)

@@ -13,6 +13,7 @@ from solvent.runtime.pallets import disputes, proofs, tasks, workers
 from solvent.runtime.pallets.proofs.lineage import FOOTINGS
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.program import Input, Named, Node, Program
+from tests.runtime.market import referee
 from tests.runtime.market.market import (
     SALT,
     SOLVERS,
@@ -180,16 +181,21 @@ class RoundsMarket(ContinuedMarket):
         return self.spec
 
     def refute_base(self) -> proofs.ProofVoided:
-        """Let the solver of the first task lose a dispute by silence."""
+        """Let the solver of the first task lose a dispute, and the task expire because the others decline it."""
         self.look_at(self.first)
         who = WHISTLEBLOWERS[0]
         self.submit(who, disputes.Commit(self.base, disputes.commitment_of(self.base, 2, SALT, account(who))))
         while self.board.phase == "window":
             self.skip(1)
         self.submit(who, disputes.Reveal(0, 2, SALT))
+        referee.refute(self)
         self.until("pooled")
         (voided,) = self.events(proofs.ProofVoided)
-        self.submit(SUBMITTER, tasks.Cancel(self.base))
+        for _ in range(200):
+            if self.record.status == "expired":
+                break
+            self.author(*([(self.solver, tasks.Decline(self.base))] if self.record.status == "assigned" else []))
+        assert self.record.status == "expired"
         return voided
 
     def other_parameters(self) -> dict[str, dict[str, Any]]:
