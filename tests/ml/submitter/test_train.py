@@ -166,7 +166,7 @@ def test_the_tutorials_program_trains_a_table(
     output = join_lines(capsys.readouterr().out)
     assert output.startswith("The target is 'kind' (0 iris, 1 lily, 2 rose).\n")
     assert "loss(model(input=features), kind). The input columns (features) are 'stem', 'petal', 'leaf', 'w" in output
-    assert "your own loop.\n75 updates of 64 samples cost at most 0.2" in output, output
+    assert "your own loop.\n75 updates of 64 samples cost at most 0.1" in output
     assert "SOLV in transaction fees; on 30 held-out samples: accuracy " in output
 
 
