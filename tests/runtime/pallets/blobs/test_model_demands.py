@@ -1,4 +1,5 @@
-"""Demands for the final state: who may make one, what it costs, and how long it keeps the window open."""
+"""Demands for the final state of a task from before runtime version 8, whose model the chain does not place: who may
+make one, what it costs, and how long it keeps the window open."""
 
 from __future__ import annotations
 
@@ -9,6 +10,7 @@ import pytest
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, tasks, workers
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateRejected, StateWithheld
+from solvent.runtime.pallets.tasks import calls
 from solvent.runtime.parameters import MAINNET, TOKEN
 from tests.runtime.market.market import SALT, SUBMITTER
 from tests.runtime.pallets.blobs.withholding_markets import (
@@ -20,6 +22,13 @@ from tests.runtime.pallets.blobs.withholding_markets import (
 from tests.support.chain import account
 
 FINAL = 5
+
+
+@pytest.fixture(autouse=True)
+def _without_placed_models(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Submit as earlier versions did, which neither priced nor stored a model."""
+    monkeypatch.setattr(calls, "price_model", lambda *_: 0)
+    monkeypatch.setattr(calls, "store_model", lambda *_: None)
 
 
 def to_window(market: WithholdingMarket, rules: int = 4) -> WithholdingMarket:

@@ -30,7 +30,9 @@ class RandomVoters:
         self.chain, self.draw = chain, random.Random(seed)
 
     def amount(self) -> int:
-        return self.draw.choice((*(tokens * TOKEN for tokens in (1, 10, 60, 200, 300)), 0, 2**62))
+        quorum = governance.compute_quorum(self.chain.state, balances.ISSUANCE.get(self.chain.state))
+        large = (tokens * TOKEN + quorum for tokens in (60, 200, 300))
+        return self.draw.choice((TOKEN, 10 * TOKEN, *large, 0, 2**62))
 
     def someone(self) -> bytes:
         return account(self.draw.choice(PEOPLE))

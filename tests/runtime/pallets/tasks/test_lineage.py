@@ -151,7 +151,7 @@ class RoundsMarket(ContinuedMarket):
 
     def __init__(self, value: int = 0, **changes: Any) -> None:
         spec = replace(SPEC, **{"verifiers": 1, "audits": 1, "price_limit": 10**8, **changes})
-        super().__init__(solvers=2, spec=spec, challenge_blocks=70)
+        super().__init__(solvers=2, spec=spec, challenge_blocks=70, maximum_attempts=1)
         self.value = value
         self.author(*[(who, workers.Declare("solver", 4)) for who in SOLVERS[:2]])
         self.author(*[(who, workers.Declare("verifier", 2)) for who in VERIFIERS[:3]])
@@ -181,7 +181,7 @@ class RoundsMarket(ContinuedMarket):
         return self.spec
 
     def refute_base(self) -> proofs.ProofVoided:
-        """Let the solver of the first task lose a dispute, and the task expire because the others decline it."""
+        """Let the solver of the first task lose a dispute, which ends that task: it has only one attempt."""
         self.look_at(self.first)
         who = WHISTLEBLOWERS[0]
         self.submit(who, disputes.Commit(self.base, disputes.commitment_of(self.base, 2, SALT, account(who))))
@@ -189,13 +189,8 @@ class RoundsMarket(ContinuedMarket):
             self.skip(1)
         self.submit(who, disputes.Reveal(0, 2, SALT))
         referee.refute(self)
-        self.until("pooled")
+        self.until("failed")
         (voided,) = self.events(proofs.ProofVoided)
-        for _ in range(200):
-            if self.record.status == "expired":
-                break
-            self.author(*([(self.solver, tasks.Decline(self.base))] if self.record.status == "assigned" else []))
-        assert self.record.status == "expired"
         return voided
 
     def other_parameters(self) -> dict[str, dict[str, Any]]:
