@@ -83,7 +83,7 @@ class Outages:
             if not self.market.is_fine(event.job, event.role, event.amount):
                 yield Fault(POORER, event.role, event.amount, "a stake is lost after an outage")
             return
-        name = self.market.names.get(getattr(event, "solver", None) or getattr(event, "verifier", b""), "")
+        name = self.market.names.get(getattr(event, "solver", None) or getattr(event, "verifier", b"") or b"", "")
         reason = getattr(event, "reason", "")
         slashed = getattr(event, "slashed", 0)
         if name in self._struck and (slashed or reason in MISSED):
