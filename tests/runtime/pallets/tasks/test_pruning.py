@@ -141,7 +141,7 @@ def test_a_demand_for_a_state_is_pruned_with_its_task() -> None:
     market.submit(market.solver, market.answer_demand(segment))
     market.sign_state(segment)
     market.until_event(StateDelivered)
-    assert {"demands", "deliveries"} <= stored(market)
+    assert {"demands", "debts"} <= stored(market)
     for one in market.auditors("opened"):
         market.give_verdict(one)
     market.until("settled")
