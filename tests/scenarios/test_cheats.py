@@ -160,6 +160,10 @@ def test_a_stale_proof_of_one_task_registered_for_another_is_caught_and_punished
     market.run_until(name, "training")
     copied = proofs.RegisterProof(name, stale.checkpoints, (), stale.manifest)
     assert market.chain.submit(secret_key_of("//Mallory"), "proofs", copied).ok
+    model = market.final_state(earlier)
+    for tensor in model.values():
+        market.chain.put_blob(tensor_content(tensor), secret_key_of("//Mallory"))
+    market.chain.chain.submit("//Mallory", disputes.PlaceState(name, len(stale.checkpoints), list_roots(model)))
     market.workers.pop("//Mallory")  # no training of this task ends in those roots: it has no legal move to make
     market.solver("//Solver1")
     market.verifier("//Verifier2")

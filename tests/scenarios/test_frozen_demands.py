@@ -69,8 +69,10 @@ def deliver_openly(solver: Solver, task_id: bytes, task: tasks.Task) -> bool:
 
 
 def tamper(session: Session, task_inputs: TaskInputs, checkpoint: int) -> Iterator[Tensors]:
-    """Change a frozen weight in one checkpoint, and train on from it."""
+    """Change a frozen weight in one checkpoint, and train on from it. A later model gets the true weight back, or it
+    could not be delivered."""
     state = initial_state(task_inputs)
+    true_weight = state[FROZEN].copy()
     for index in range(CHECKPOINTS):
         if index:
             state = train_segment(task_inputs, state, index)
@@ -78,6 +80,8 @@ def tamper(session: Session, task_inputs: TaskInputs, checkpoint: int) -> Iterat
             weight = state[FROZEN].copy()
             weight[3, 5] += 1
             state = state | {FROZEN: weight}
+        elif index == CHECKPOINTS - 1:
+            state = state | {FROZEN: true_weight}
         yield state
 
 
@@ -125,8 +129,9 @@ def test_verifiers_and_the_submitter_get_withheld_states_of_a_task_and_of_its_co
             list(delivery.secure(task_id))
             return delivery.has_downloaded(task_id, market.task(task_id))
 
-        market.run(lambda: has_model() and is_in_window(market, task_id))
+        market.run(lambda: is_in_window(market, task_id))
         placed = list_placed(market, task_id)
+        market.run(has_model)
         assert {2, 3, 4} <= placed.keys(), "the audited states, and the model"
         assert not any(bundle.start_roots[FROZEN] in roots for roots in placed.values())
         task = market.run_until(task_id, "settled")
@@ -142,7 +147,7 @@ def test_verifiers_and_the_submitter_get_withheld_states_of_a_task_and_of_its_co
 
 
 @pytest.mark.thorough(except_cases=["served-1"])
-@pytest.mark.parametrize("checkpoint", range(CHECKPOINTS))
+@pytest.mark.parametrize("checkpoint", range(CHECKPOINTS - 1))
 @pytest.mark.parametrize("manner", ["served", "answered", "silent"])
 def test_a_solver_that_changes_a_frozen_weight_loses(
     manner: str, checkpoint: int, bundle: Bundle, market: Market
@@ -161,14 +166,14 @@ def test_a_solver_that_changes_a_frozen_weight_loses(
     assert market.task(task_id).status != "settled"
 
 
-@pytest.mark.thorough(except_cases=["3"])
-@pytest.mark.parametrize("checkpoint", range(CHECKPOINTS))
+@pytest.mark.thorough(except_cases=["2"])
+@pytest.mark.parametrize("checkpoint", range(CHECKPOINTS - 1))
 def test_a_state_with_a_changed_frozen_weight_has_no_answer(checkpoint: int, bundle: Bundle, market: Market) -> None:
     """The verifier colludes, so only the demand for the false state can void the proof."""
     market.verifier("//Verifier1", "rubber-stamp").turn()
     cheat = enrol_solver(market, "//Mallory", Forger(partial(tamper, checkpoint=checkpoint)))
     task_id = submit_offer(market, bundle)
-    task = market.run_until(task_id, "proved", "auditing")
+    task = market.run_until(task_id, "auditing")
     store = cheat.inputs_of(task_id, task).store
     step = checkpoint_steps(task.spec)[checkpoint]
     false_state = store.load(step, store.roots()[step])
@@ -184,13 +189,30 @@ def test_a_state_with_a_changed_frozen_weight_has_no_answer(checkpoint: int, bun
     assert market.task(task_id).status != "settled"
 
 
+def test_a_model_with_a_changed_frozen_weight_cannot_be_delivered(bundle: Bundle, market: Market) -> None:
+    verifier = market.verifier("//Verifier1")
+    cheat = enrol_solver(market, "//Mallory", Forger(partial(tamper, checkpoint=CHECKPOINTS - 1)))
+    task_id = submit_offer(market, bundle)
+    task = market.run_until(task_id, "proved")
+    store = cheat.inputs_of(task_id, task).store
+    false_model = store.load(task.spec.steps, store.roots()[task.spec.steps])
+    del market.workers["//Mallory"]
+
+    for state in (false_model, false_model | {FROZEN: bundle.start[FROZEN]}):
+        answer = disputes.PlaceState(task_id, CHECKPOINTS, list_roots(state))
+        market.chain.chain.reject("//Mallory", answer, "WrongState")
+    market.run_until(task_id, "pooled")
+    assert 0 < market.slashes(task_id)[account("//Mallory")] < task.estimate.solver_lock
+    assert "audit_accepted" not in verifier.session.log.names()
+
+
 @pytest.mark.thorough
 def test_a_whistleblower_refutes_a_passed_proof_from_placed_states(bundle: Bundle, market: Market) -> None:
     class Cheat(Forger):
         shares = False
 
     market.verifier("//Verifier1", "rubber-stamp").turn()
-    cheat = enrol_solver(market, "//Mallory", Cheat(partial(tamper, checkpoint=CHECKPOINTS - 1)))
+    cheat = enrol_solver(market, "//Mallory", Cheat(partial(tamper, checkpoint=CHECKPOINTS - 2)))
     cheat._deliver = partial(deliver_openly, cheat)  # type: ignore[method-assign]
     whistleblower = market.whistleblower("//Whistle", extra_segments=64, price=0)
     task_id = submit_offer(market, bundle)
