@@ -9,6 +9,7 @@ import pytest
 
 from solvent.cli.dispute_report import dispute_document, read_disputes
 from solvent.client import Client
+from solvent.ml.training.hashing import list_roots, tensor_content
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import disputes, proofs
 from solvent.runtime.pallets.disputes import CHALLENGER_WON, DEFENDER_WON

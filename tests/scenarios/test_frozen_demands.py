@@ -377,5 +377,6 @@ def test_the_reserve_for_a_demand_leaves_out_the_frozen_weights(
     offer = make_offer(market.chain, bundle, REQUEST)
     assert offer.guarantee.omits_frozen
     whole = offer._replace(needs=offer.needs._replace(guarantee=replace(offer.guarantee, omits_frozen=False)))
+    monkeypatch.setattr(tasks, "MODELS_SINCE", system.RULES_VERSION + 1)  # as on a runtime that places no models
     monkeypatch.setattr(blobs, "pot_for", lambda _, size: size)  # holders are paid by the MiB, and both fit in one
     assert estimate_demand(market.chain, offer) < estimate_demand(market.chain, whole)

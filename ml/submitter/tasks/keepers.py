@@ -52,7 +52,8 @@ def read_missing_receipts(client: Client, task_id: bytes, task: tasks.Task, at: 
     """Return the receipts that a task waits for, or may have lacked if it has expired; otherwise None."""
     if task.status not in (PROFILING, POOLED, EXPIRED) or not needs_placement(client, task_id, at):
         return None
-    if _is_placed(client, task_id, at):
+    had_worker = task.status == EXPIRED and bool(task.excluded)  # its placement was released when it expired
+    if had_worker or _is_placed(client, task_id, at):
         return None
     model: tasks.Model | None = client.read(tasks.MODELS, task_id, at)
     return MissingReceipts(_name_keepers(client), model.size if model else 0)

@@ -3,7 +3,7 @@
 Data may be unreachable for a moment, and disk space may be freed, so a worker retries for half of its time to accept.
 Then it declines, which costs nothing, and another worker is drawn. It declines at once a job beyond its limits or
 terms. It is drawn for such a job only if it has changed them since, or the chain does not know them. It also
-declines at once what it could never upload (`upload_room`).
+declines at once what it could never upload (`upload_room`) or run.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from solvent.errors import UnknownNetwork
 from solvent.ml.workers.admission.upload_room import CannotUpload
 from solvent.ml.workers.inputs.private_tasks import require_readable
 from solvent.ml.workers.resources.compute import NoGpuMemory
-from solvent.ml.workers.resources.limits import NoRoom, TooSlow
+from solvent.ml.workers.resources.limits import CannotRun, NoRoom
 from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.telemetry.event_log import format_error
 from solvent.runtime.errors import SolventError
@@ -77,7 +77,7 @@ def prepare_or_decline(
     except (SolventError, OSError, MemoryError) as error:
         half_time = duty.blocks(session.chain.read(system.PARAMETERS)) // 2
         is_too_large = isinstance(error, NoRoom | NoGpuMemory | CannotUpload) and error.is_lasting
-        is_lasting = is_too_large or isinstance(error, NotAgreed | TooSlow | UnknownNetwork)
+        is_lasting = is_too_large or isinstance(error, NotAgreed | CannotRun | UnknownNetwork)
         should_retry = not is_lasting and session.clock() < deadline - half_time
         if should_retry:
             raise

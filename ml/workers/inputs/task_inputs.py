@@ -42,7 +42,7 @@ from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of, migr
 from solvent.ml.workers.inputs.start_state import StartState, fetch_cached
 from solvent.ml.workers.resources.activations import choose_schedule
 from solvent.ml.workers.resources.compute import CPU, Allocation
-from solvent.ml.workers.resources.limits import BLOBS, TaskRefused, TooSlow, compute_need
+from solvent.ml.workers.resources.limits import BLOBS, CannotRun, TaskRefused, TooSlow, compute_need
 from solvent.ml.workers.resources.task_folders import TaskDownloads, open_task_folder
 from solvent.ml.workers.resources.tolerant_runner import TolerantRunner
 from solvent.ml.workers.service.session import Session, read_options
@@ -249,7 +249,7 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
     init_program = _read_program(session, spec.init_program) if spec.init_program else None
     # The chain allows this name. A solver that could not read its own checkpoints would lose every dispute.
     if any(name == METADATA_KEY for name, _, _ in program.state):
-        raise TaskRefused(f"no checkpoint can hold a tensor named {METADATA_KEY}. The submitter must rename it")
+        raise CannotRun(f"no checkpoint can hold a tensor named {METADATA_KEY}. The submitter must rename it")
     claims = [(program, spec.checkpoint_interval)]
     if init_program is not None:
         claims.append((init_program, 1))

@@ -50,8 +50,12 @@ class TaskRefused(SolventError):
     """The task's inputs are not what its spec promises, or it does not fit this worker."""
 
 
-class TooSlow(TaskRefused):
-    """A task's disputes could take longer than the chain's clocks allow."""
+class CannotRun(TaskRefused):
+    """This worker cannot run a task, however long it waits."""
+
+
+class TooSlow(CannotRun):
+    """A task's recomputation takes longer than the chain assumes."""
 
 
 class NoRoom(TaskRefused):

@@ -8,7 +8,6 @@ from solvent.bench.market.harness import tasks as harness
 from solvent.bench.market.harness.accounts import account
 from solvent.ml.training.tensor_files import METADATA_KEY
 from solvent.runtime.codec import replace
-from solvent.runtime.pallets import tasks
 from solvent.runtime.vm.program import Program
 from tests.runtime.pallets.blobs.preset_markets import SOLVER, SUBMITTER, playing
 
@@ -24,6 +23,6 @@ def test_a_solver_declines_a_task_whose_checkpoints_it_could_not_read(monkeypatc
     with playing("testnet") as market:
         task = market.submit(SUBMITTER, harness.TaskTerms(program=rename_weight(harness.TRAINING)))
         market.step()
-        market.run(lambda: account(SOLVER) in (tasks.PASSED.get(market.state, task) or ()), 100)
+        market.run(lambda: account(SOLVER) in market.task(task).excluded, 100)
         assert f"no checkpoint can hold a tensor named {METADATA_KEY}" in market.log()
         assert not market.task(task).slashes
