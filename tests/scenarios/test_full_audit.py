@@ -120,16 +120,21 @@ def test_a_false_segment_in_the_share_of_an_accomplice_that_leaves_is_found() ->
         assert lost(market, task, SOLVER) == market.task(task).estimate.solver_lock
 
 
-def test_a_share_that_nobody_takes_is_not_paid_and_not_in_the_record() -> None:
+def test_a_share_that_nobody_takes_keeps_the_task_open_until_a_verifier_returns() -> None:
     with open_market() as market:
         task = market.submit(SUBMITTER, FULL)
         leaver = first_drawn(market, task)
-        left_share = audits(market, task)[0].required
-        assert len(left_share) == 3
         for name in VERIFIERS[:3]:
             market.set_conduct(name, filter=without(proofs.AcceptAudit if name == leaver else proofs.TakeShare))
-        assert joined(replays(market, task)) == [segment for segment in EVERY_SEGMENT if segment not in left_share]
-        assert sum(one.role == "verifier" for one in market.task(task).payments) == 2
+        assert not market.play(lambda: market.task(task).status in tasks.OVER, 300)
+        assert sum(audit.status == "passed" for audit in audits(market, task)) == 2
+        assert not [one for one in market.task(task).payments if one.role in ("solver", "verifier")]
+
+        for name in VERIFIERS[:3]:
+            market.set_conduct(name, filter=lambda _, call: call)
+            market.wake(name)
+        market.run_until(task, "settled", blocks=2_000)
+        assert joined(replays(market, task)) == EVERY_SEGMENT
 
 
 def test_a_verifier_that_skips_its_replays_loses_the_stake_of_its_whole_share() -> None:
