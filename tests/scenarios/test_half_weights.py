@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -20,9 +21,10 @@ from solvent.cli.cache import command as cache
 from solvent.machine.directories import data_path
 from solvent.ml.capture.stages import passes as passes_stage
 from solvent.ml.submitter import Request, Start, Submitter
+from solvent.ml.submitter.engine.cache_limit import FROZEN_FILE
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.pricing.offer import make_offer
-from solvent.ml.submitter.tasks.results import Trained
+from solvent.ml.submitter.tasks.results import Trained, kept_folder
 from solvent.ml.submitter.train_call import plain_adapter
 from solvent.ml.submitter.train_call.reuse import fingerprint
 from solvent.ml.training.bundle import Bundle
@@ -205,6 +207,9 @@ def test_the_cache_is_pruned_to_its_limit_except_for_what_a_run_needs(
     assert ask_cache("prune") == {"freed": 0}
     run.result()
     assert ask_cache("prune", "--keep", "1MiB") == {"freed": 0}
+    assert ask_cache("prune") == {"freed": 0}, "a kept model needs its frozen weights"
+    (listing,) = kept_folder().glob(f"*/{FROZEN_FILE}")
+    shutil.rmtree(listing.parent)
 
     monkeypatch.setenv("SOLVENT_CACHE_GIB", "0")
     other = compile_source(tmp_path, SOURCE.replace("2048", "4096"))

@@ -13,7 +13,7 @@ from solvent.errors import BlobFailed, FetchFailed
 from solvent.ml.workers.inputs.task_inputs import fetch_task_inputs
 from solvent.runtime.codec import encode
 from solvent.runtime.codec import replace as changed
-from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets import blobs, tasks
 from solvent.runtime.pallets.tasks import compute_task_id
 from tests.scenarios.holder_markets import submit_for
 from tests.scenarios.market import SUBMITTER, Market
@@ -109,7 +109,8 @@ def test_a_solver_uploads_a_state_on_request(tmp_path: Path) -> None:
     assert stored == 5, "samples, scalars, the losses, the manifest and the last state"
     assert market.run_until(name, "settled", "failed", "expired").status == "settled"
     brought = solver.session.log.names().count("state_brought")
-    assert brought == len(market.chain.blobs) - stored == 1, "the start of the segment that was drawn"
+    model = market.chain.read(blobs.ITEMS, market.chain.read(tasks.KEPT_MODELS, name).placement)
+    assert brought == len(market.chain.blobs) - stored - len(model) == 1, "the start of the segment that was drawn"
     assert "audit_drawn" in verifier.session.log.names()
     assert solver.turn() is False, "nothing else is wanted"
 

@@ -8,11 +8,14 @@ from typing import Any
 import pytest
 
 from solvent.ml.workers.expected_reward import PRIOR_PROOFS, History, Record, Records, estimate_income, read_records
+from solvent.runtime.codec import replace
 from solvent.runtime.pallets.tasks import replayed_gas
+from solvent.runtime.pallets.tasks.storage import Payment
 from solvent.runtime.state import Map
 from tests.runtime.market.market import Market as TaskMarket
 from tests.scenarios.market import SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.tiny import tiny_task, tolerant_task
+from tests.support.chain import account
 
 EXPENSIVE = 7
 """A price for a unit of gas at which checking pays where one proof in twelve is false, and not where one in twenty is:
@@ -44,7 +47,9 @@ def test_in_a_tolerant_task_the_income_follows_the_verifiers_stake_and_record(tm
     market.run(lambda: bool(market.slashes(name)))
     task = market.task(name)
 
-    records = read_records([task])
+    assert read_records([task]) == Records(), "the verifier had no move to make, and silence rewards nobody"
+    reward = Payment(account=account("//Whistle"), role="whistleblower", amount=1)
+    records = read_records([replace(task, payments=(*task.payments, reward))])
 
     assert records == Records(solvers=Record(0, 0), verifiers=Record(0, 1))
     assert records.of(task) == records.verifiers

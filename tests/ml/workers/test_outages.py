@@ -293,7 +293,7 @@ def test_a_fine_during_a_restart_is_reported_once_with_its_reason_and_cause(
         )
     )
     shown = " ".join(capsys.readouterr().out.split())
-    assert shown.count(f"Reason: {reason}. Likely cause: the worker was not running") == shown.count("fined") == 1
+    assert shown.count(f"Reason: {reason}. Likely cause: the worker was not running") == shown.count(": fined ") == 1
 
 
 @pytest.mark.extended

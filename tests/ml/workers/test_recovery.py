@@ -166,7 +166,8 @@ def test_a_solver_recomputes_the_very_files_that_its_manifest_names(market: Mark
     files = {path: path.read_bytes() for path in market.list_checkpoints(task_id)}
     market.stop_serving(task_id)
     market.replace_machine(SOLVER)
-    market.demand(task_id, segment=4)
+    market.demand(task_id, segment=3)
+    market.run(lambda: len(market.list_checkpoints(task_id)) == len(files))
     assert {path: path.read_bytes() for path in market.list_checkpoints(task_id)} == files
     assert len(market.logged(SOLVER, "state_recomputed")) >= 3
 
