@@ -87,7 +87,8 @@ def test_a_whistleblower_posts_no_bond_that_leaves_it_nothing_for_its_moves() ->
         assert "TooPoor" in market.log()
 
 
-def test_a_sham_dispute_about_a_pass_does_not_take_a_bettors_reward() -> None:
+def test_a_sham_dispute_about_a_pass_earns_nothing_and_costs_a_bettor_nothing() -> None:
+    """The verifier loses its stake by silence, which rewards nobody."""
     with playing(verifier="rubber-stamp") as market:
         task, friend = market.submit(SUBMITTER, TaskTerms()), FRIENDS[0]
         market.run(lambda: any(jackpot.ROUNDS.items(market.state)))
@@ -98,7 +99,10 @@ def test_a_sham_dispute_about_a_pass_does_not_take_a_bettors_reward() -> None:
         calls = disputes.Reveal(0, segment, SALT), jackpot.ContestPass(task, account(VERIFIER), segment)
         assert all(one.ok for one in market.step([(friend, call) for call in calls]))
         market.run(lambda: bool(market.slashes(task)))
-        assert gain(market, WATCHER) > market.task(task).estimate.verifier_lock // 4 - FEES
+        assert market.slashes(task) == {account(VERIFIER): market.task(task).estimate.verifier_lock}
+        assert {verdict.reason for _, verdict in disputes.VERDICTS.items(market.state)} == {"silence"}
+        assert gain(market, friend) <= 0
+        assert gain(market, WATCHER) > -FEES
 
 
 def test_a_whistleblower_that_is_taken_off_a_private_tasks_allowlist_finishes_its_dispute() -> None:
