@@ -249,8 +249,7 @@ def test_a_verifier_without_the_frozen_weights_declines_and_challenges_no_commit
     assert not market.task(task_id).slashes
 
     final = disputes.DemandKey(task_id, CHECKPOINTS)
-    market.chain.chain.submit(SUBMITTER, disputes.DemandState(task_id, final.segment, b""))
-    market.run(lambda: not market.chain.read(disputes.DEMANDS, final).open)
+    assert not market.chain.read(disputes.DEMANDS, final).open, "the model is placed"
     task_inputs = admit_task(newcomer.session, task_id, task.spec, trains=False, is_taken=True)
     with pytest.raises(StateMissing, match="its frozen tensors are unavailable") as raised:
         fetch_start(newcomer.session, task_inputs, market.chain.read(proofs.PROOFS, task_id), final.segment)
