@@ -14,7 +14,9 @@ from tests.cli.tree import walk
 
 
 @pytest.mark.parametrize("words", [[], ["key"], ["key", "generate"], ["gov", "propose", "pay"]])
-def test_h_shows_the_help(words: list[str]) -> None:
+def test_h_shows_the_help(words: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    for _, command in walk():  # click keeps the option of a command that another test has invoked without its root
+        monkeypatch.setattr(command, "_help_option", None, raising=False)
     short, long = (CliRunner().invoke(solvent, [*words, flag]) for flag in ("-h", "--help"))
     assert (short.exit_code, short.output) == (0, long.output)
 

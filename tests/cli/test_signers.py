@@ -15,7 +15,7 @@ SIGN_NOTHING = {
     "setup": "account",
     "task": "compile disputes estimate lineage list losses run tolerance",
     "validator": "earnings export-signing-history import-signing-history status",
-    "worker": "earnings status",
+    "worker": "earnings finish status",
 }
 """Group -> its commands that sign no transaction."""
 GROUPS_THAT_SIGN_NOTHING = {"cache", "index", "key", "query", "rpc"}
