@@ -1,8 +1,10 @@
-"""Any calls in any order: no block fails, every invariant holds, no unit is lost, and every task ends."""
+"""Any calls in any order: no block fails, every invariant holds, no unit is lost, and every task ends, or
+waits for verifiers without a stake."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -10,7 +12,9 @@ from hypothesis import strategies as st
 
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import balances, proofs, tasks, workers
+from solvent.runtime.pallets.tasks.accounting import escrow_reason
 from tests.runtime.market import referee
+from tests.runtime.market.endings import list_live_tasks, wait_until_nothing_is_at_stake
 from tests.runtime.market.market import NAMES, PEOPLE, SUBMITTER, Market, secret_of, submission, with_salt
 from tests.support.chain import account
 
@@ -90,6 +94,15 @@ def odd_act(market: Market, name: bytes, who: str, kind: int) -> tuple[str, Reco
     return who, acts[kind % len(acts)]
 
 
+class ShortWeek(Market):
+    """A market whose week lasts 28 blocks. Mutable."""
+
+    __test__ = False
+
+    def other_parameters(self) -> dict[str, dict[str, Any]]:
+        return {"disputes": {"clock_blocks": 28}}
+
+
 LONG = {"acceptance_blocks": 12, "audit_acceptance_blocks": 12, "verdict_blocks": 12, "dispute_opening_blocks": 8}
 steps = st.lists(
     st.tuples(st.integers(0, 2), st.integers(0, 5), st.sampled_from(PEOPLE), st.integers(0, 10_000)),
@@ -103,7 +116,7 @@ steps = st.lists(
 @settings(max_examples=12, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(steps)
 def test_whatever_happens_invariants_hold_and_every_task_ends(acts: list[tuple[int, int, str, int]]) -> None:
-    market = Market(solvers=4, verifiers=6, **LONG)
+    market = ShortWeek(solvers=4, verifiers=6, **LONG)
     for start in range(0, len(acts), 2):
         found = [
             useful_act(market, IDS[which], kind) if sort else odd_act(market, IDS[which], who, kind)
@@ -113,8 +126,10 @@ def test_whatever_happens_invariants_hold_and_every_task_ends(acts: list[tuple[i
     for key in [key for key, _ in proofs.DISPUTES.items(market.state)]:
         market.submit("//Alice", referee.Lose(key.task, key.segment, key.challenger))
     market.skip(130)
-    for _, task in tasks.TASKS.items(market.state):
-        assert task.status in tasks.OVER
-    assert tasks.TURNS.pending(market.state) == proofs.APPOINTMENTS.pending(market.state) == []
-    assert list(workers.LOCKS.items(market.state)) == []
-    assert not any(reason.startswith(b"task:") for _, reason in balances.HOLDS.keys(market.state))
+    wait_until_nothing_is_at_stake(market, 200)
+    waiting = list_live_tasks(market)
+    assert tasks.TURNS.pending(market.state) == []
+    due = (*proofs.APPOINTMENTS.pending(market.state), *proofs.storage.SEARCHES.pending(market.state))
+    assert {appointment.task for _, appointment in due} == set(waiting)
+    escrows = {reason for _, reason in balances.HOLDS.keys(market.state) if reason.startswith(b"task:")}
+    assert escrows == set(map(escrow_reason, waiting))

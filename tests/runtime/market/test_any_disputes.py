@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import balances, disputes, proofs, tasks, workers
 from solvent.runtime.pallets.proofs.rewards import compute_winner_share
+from tests.runtime.market.endings import wait_until_nothing_is_at_stake
 from tests.runtime.market.market import NAMES, SALT, WHISTLEBLOWERS, Market
 from tests.support.chain import account
 
@@ -87,7 +88,7 @@ def test_whatever_is_disputed_invariants_hold_and_the_task_ends(kinds: list[int]
     for _ in range(120):
         market.skip(1)
         market.require_fair_shares()
-    assert market.record.status in tasks.OVER
+    wait_until_nothing_is_at_stake(market, 200)
     assert all(one.status != "open" for _, one in disputes.DISPUTES.items(market.state))
     assert list(disputes.COMMITMENTS.items(market.state)) == list(workers.LOCKS.items(market.state)) == []
     assert not any(reason.startswith((b"commit:", b"dispute:")) for _, reason in balances.HOLDS.keys(market.state))

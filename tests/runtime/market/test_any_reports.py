@@ -8,7 +8,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from solvent.runtime.codec import Record
-from solvent.runtime.pallets import disputes, proofs, reports, tasks, workers
+from solvent.runtime.pallets import disputes, proofs, reports, tasks
+from tests.runtime.market.endings import wait_until_nothing_is_at_stake
 from tests.runtime.market.market import NAMES, WHISTLEBLOWERS
 from tests.runtime.market.tolerant import FAR, NEAR, Tolerant
 from tests.runtime.pallets.report_challenges import challenge, reveal_call
@@ -75,7 +76,6 @@ def test_whatever_is_reported_invariants_hold_and_the_task_ends(acts: list[tuple
         if kind % 4 == 0 and waiting and market.dispute(waiting[0]).status == "open":
             market.answer(waiting[0])
     market.skip(160)
-    assert market.record.status in tasks.OVER
-    assert list(workers.LOCKS.items(market.state)) == []
+    wait_until_nothing_is_at_stake(market, 200)
     assert reports.ACCUSATIONS.pending(market.state) == []
     assert all(one.status != "open" for _, one in disputes.DISPUTES.items(market.state))

@@ -19,12 +19,12 @@ from solvent.runtime.pallets import (
     tasks,
     workers,
 )
-from solvent.runtime.pallets.proofs.search import is_unstaked
 from solvent.runtime.parameters import PARTS
 from tests.runtime.market import referee
 from tests.runtime.market.actors import due_calls, random_call
 from tests.runtime.market.availability_actors import receipts
 from tests.runtime.market.crowd import LAG, VERIFIERS, Crowd, heights
+from tests.runtime.market.endings import is_at_stake
 from tests.support.finality import finalized_by
 
 QUEUES = (
@@ -76,12 +76,6 @@ def play(seed: int, blocks: int) -> Crowd:
         crowd.author()
     assert not last_due(crowd), "a deadline of a task that is over is renewed"
     return crowd
-
-
-def is_at_stake(crowd: Crowd) -> bool:
-    """Whether anything is left but proofs that wait for verifiers, and lock no stake."""
-    is_locked = any(True for _ in workers.LOCKS.items(crowd.state))
-    return is_locked or not all(is_unstaked(crowd.state, name) for name, _ in crowd.live())
 
 
 def last_due(crowd: Crowd) -> int:
