@@ -57,7 +57,8 @@ def _find_required_stake(client: Client, pool_stake: int, pool: tasks.Pool) -> i
         return required
     leases = client.items(workers.LEASES)  # earlier runtimes also wait for verifiers that have stopped
     lapsed = [key for key, lease in leases if key[1] == workers.VERIFIER and lease.has_lapsed]
-    return max(required, pool_stake - sum(client.read(workers.WORKERS, key).bond for key in lapsed))
+    lapsed_stake: int = sum(client.read(workers.WORKERS, key).bond for key in lapsed)
+    return max(required, pool_stake - lapsed_stake)
 
 
 def _find_pool(state: State, task_id: bytes, task: tasks.Task) -> tasks.Pool | None:

@@ -31,7 +31,7 @@ from solvent.runtime.pallets.proofs.board import (
     watch_verifier,
 )
 from solvent.runtime.pallets.proofs.events import AuditOpened, VerifierDrawn, WitnessCalled
-from solvent.runtime.pallets.proofs.overdue import compute_week_start, release_stakes, staked_blocks
+from solvent.runtime.pallets.proofs.overdue import UNAUDITED_DAYS, compute_week_start, release_stakes, staked_blocks
 from solvent.runtime.pallets.proofs.pools import Shortage, apply_wait, is_wait_over, note_pool
 from solvent.runtime.pallets.proofs.rewards import offered_jackpot, pay_pot_for
 from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, list_vacant_places, note_overwritten, search_of
@@ -63,6 +63,7 @@ from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, FOLLOW_UP, OPEN_S
 from solvent.runtime.pallets.tasks.eligibility import Reason
 from solvent.runtime.pallets.tasks.pool import draw_budget
 from solvent.runtime.pallets.workers import presence
+from solvent.runtime.parameters import day_blocks
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -278,12 +279,18 @@ def _search(ctx: Context, appointment: Appointment, task: Task, board: Board, ma
 
 
 def _next_draw(ctx: Context, task_id: bytes, board: Board, market: MarketParameters) -> int:
-    """Return the block whose beacon repeats a draw. The backoff has no limit, so an endless search costs ever less.
+    """Return the block whose beacon repeats a draw.
 
-    A draw also follows the end of the first week, which unlocks the solver's stake.
+    While the model is kept, the backoff stops growing after a day, so that a verifier which is on for two hours meets a
+    draw. Later it has no limit, so an endless search costs ever less. A draw also follows the end of the first week,
+    which unlocks the solver's stake.
     """
-    since = tasks.next_draw(ctx, market, ctx.clock - board.begun)
-    week_end = compute_week_start(ctx, task_id, board) + staked_blocks(system.parameters(ctx.state))
+    network = system.parameters(ctx.state)
+    week_start, waited = compute_week_start(ctx, task_id, board), ctx.clock - board.begun
+    if ctx.clock - week_start < UNAUDITED_DAYS * day_blocks(network):
+        waited = min(waited, day_blocks(network))
+    since = tasks.next_draw(ctx, market, waited)
+    week_end = week_start + staked_blocks(network)
     return min(since, max(week_end, ctx.number)) if ctx.clock < week_end else since
 
 

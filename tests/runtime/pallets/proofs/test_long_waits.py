@@ -79,3 +79,17 @@ def test_the_only_solver_gets_its_task_again_if_it_was_off_before_its_model_was_
         ended = market.run_to_status(task, "settled", "expired")
         assert (ended.status, ended.solver) == ("settled", account(SOLVER))
         assert not list(proofs.LOSSES.keys(market.state))
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_a_verifier_that_comes_late_in_the_search_is_drawn_within_two_hours() -> None:
+    with short_week("testnet") as market:
+        task = market.submit(SUBMITTER, FULL)
+        market.run_to_status(task, "training")
+        market.leave(VERIFIER)
+        wait(market, 20 * DAY)
+        retry = workers.parameters(market.state).retry_blocks
+        assert proofs.AUDITS.get(market.state, task).since - market.number <= retry + DAY // 16
+        market.verifier(STRANGER)
+        market.run(lambda: bool(proofs.AUDITS.get(market.state, task).audits), 2 * retry + DAY // 12 + 20)
