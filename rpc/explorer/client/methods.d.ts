@@ -622,6 +622,21 @@ export interface CallTypes {
    */
   "tasks.submit_counted": { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer };
   /**
+   * Have holders or validators store the task's samples (a blob of `data_size` bytes), step scalars and start state
+   * until it is over, and reserve room for its model.
+   * - `task`: The task's id.
+   * - `data_size`: The size of the samples' blob, in bytes.
+   */
+  "tasks.place_data": { task: Bytes; data_size: Integer };
+  /**
+   * Do as `PlaceData` on a network without holders, but leave out the inputs that the task's URLs serve.
+   * - `task`: The task's id.
+   * - `data_size`: The size of the samples' blob, in bytes.
+   * - `hosted`: The inputs to leave out: 0 for the samples, 1 for the step scalars, and from 2 the start's tensors by
+   *   name.
+   */
+  "tasks.place_unhosted": { task: Bytes; data_size: Integer; hosted: Array<Integer> };
+  /**
    * Accept an assignment. The training deadline starts.
    * - `task`: The task's id.
    */
@@ -660,21 +675,6 @@ export interface CallTypes {
    * - `locations`: The new URLs, at most `MAXIMUM_LOCATIONS`.
    */
   "tasks.locate": { task: Bytes; locations: Array<{ root: Bytes; url: string }> };
-  /**
-   * Have holders or validators store the task's samples (a blob of `data_size` bytes), step scalars and start state
-   * until it is over, and reserve room for its model.
-   * - `task`: The task's id.
-   * - `data_size`: The size of the samples' blob, in bytes.
-   */
-  "tasks.place_data": { task: Bytes; data_size: Integer };
-  /**
-   * Do as `PlaceData` on a network without holders, but leave out the inputs that the task's URLs serve.
-   * - `task`: The task's id.
-   * - `data_size`: The size of the samples' blob, in bytes.
-   * - `hosted`: The inputs to leave out: 0 for the samples, 1 for the step scalars, and from 2 the start's tensors by
-   *   name.
-   */
-  "tasks.place_unhosted": { task: Bytes; data_size: Integer; hosted: Array<Integer> };
   /**
    * Name the blob that holds the loss of each of the task's steps, as little-endian f32.
    * - `task`: The task's id.
