@@ -42,7 +42,7 @@ from solvent.ml.workers.resources.limits import BLOBS as DOWNLOADS
 from solvent.ml.workers.solving.training import initial_state
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
-from solvent.runtime.pallets import disputes, groups, proofs, tasks
+from solvent.runtime.pallets import blobs, disputes, groups, proofs, tasks
 from tests.scenarios.direct_stages import DirectStage
 from tests.scenarios.frozen_task import FOR_ALL, FOR_SOME, SOURCE, submit
 from tests.scenarios.holder_markets import NodeOperator, market_with_holders
@@ -249,7 +249,8 @@ def test_a_restarted_solver_publishes_just_the_manifests_that_the_chain_names(
     solver = market.solver("//Solver1")
     solver.uploader.at_once = 0
     solver._republish(name, task)
-    assert set(market.chain.blobs) == published
+    model = client.read(blobs.ITEMS, client.read(tasks.KEPT_MODELS, name).placement)  # it was delivered meanwhile
+    assert set(market.chain.blobs) == published | {item.root for item in model}
 
     task = market.run_until(name, "settled")
     assert (task.slashes, compute_state_root(fetch_final_state(client, name))) == ((), task.final_root)
@@ -306,9 +307,9 @@ def test_a_solver_declines_a_start_that_lists_a_tensor_twice(
     """It could train with the one and name the other in its checkpoints, for which it would be slashed."""
     store = packs._store_pack
 
-    def store_twice(blobs: Any, secret: bytes, tensors: Tensors) -> list[lean.Elsewhere]:
-        false = store(blobs, secret, {name: -array for name, array in tensors.items()})
-        return [*false, *store(blobs, secret, tensors), *false]
+    def store_twice(shared: Any, secret: bytes, tensors: Tensors) -> list[lean.Elsewhere]:
+        false = store(shared, secret, {name: -array for name, array in tensors.items()})
+        return [*false, *store(shared, secret, tensors), *false]
 
     monkeypatch.setattr(packs, "_store_pack", store_twice)
     solver = market.solver("//Solver1")
@@ -351,9 +352,9 @@ def test_a_solver_cannot_delay_the_demand_for_a_state_by_calling_it_large(
     """A verifier waits the longer for a state the larger it is."""
     upload = solving.upload_manifest
 
-    def boast(blobs: Any, secret: bytes, manifest: Manifest) -> bytes:
+    def boast(shared: Any, secret: bytes, manifest: Manifest) -> bytes:
         states = tuple(codec.replace(one, blob=bytes(32), size=2**62) for one in manifest.states)
-        return upload(blobs, secret, codec.replace(manifest, states=states, url=""))
+        return upload(shared, secret, codec.replace(manifest, states=states, url=""))
 
     monkeypatch.setattr(solving, "upload_manifest", boast)
     solver = market.solver("//Solver1")

@@ -217,6 +217,7 @@ def test_the_cache_is_pruned_to_its_limit_except_for_what_a_run_needs(
     assert [path.name for path in cache_folder().iterdir()] == [other.start_roots[STORED].hex()]
     again = solvent.Run.open(run.folder, secret_key_of(SUBMITTER), client_of(market)).result()
     assert np.array_equal(again.state[STORED], bundle.start[STORED]), "from the node"
+    shutil.rmtree(kept_folder())
     assert ask_cache("prune") == {"freed": BASE.nbytes}
 
 

@@ -222,7 +222,8 @@ def test_workers_hash_copy_and_write_each_state_once(
 
     first = submit(market, bundle, audits=100)
     assert checkpoint_steps(market.run_until(first, "settled").spec) == (0, 2, 4, 6)
-    assert counts.take("//Solver1", state_bytes) == {"hashed": 4, "copied": 3, "written": 4}
+    # It hashes its four checkpoints, and twice the model that it places: to check its file, and for its tensors' roots.
+    assert counts.take("//Solver1", state_bytes) == {"hashed": 6, "copied": 3, "written": 4}
     # Of each of three segments it hashes the start, the witnessed state and the end, and keeps the start. The init
     # program's state adds less than one, since the roots of its weights are known.
     assert counts.take("//Verifier1", state_bytes) == {"hashed": 9, "copied": 0, "written": 3}
@@ -230,7 +231,7 @@ def test_workers_hash_copy_and_write_each_state_once(
     second = submit_continuation(market, bundle, first)
     assert len(checkpoint_steps(market.run_until(second, "settled").spec)) == 4
     # Its first checkpoint is a link to the last one of the first task, which it checks.
-    assert counts.take("//Solver1", state_bytes) == {"hashed": 4, "copied": 3, "written": 3}
+    assert counts.take("//Solver1", state_bytes) == {"hashed": 6, "copied": 3, "written": 3}
     assert counts.take("//Verifier1", state_bytes) == {"hashed": 9, "copied": 0, "written": 3}
 
 

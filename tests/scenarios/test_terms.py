@@ -53,7 +53,7 @@ def test_a_worker_that_is_back_resumes_its_paused_ask(market: Market) -> None:
     solver = join(market, Offer(10, BOND))
     miss_a_task(market)
     (standing,) = read_eligibilities(cast(Client, market.chain), account(WHO))
-    assert "paused its ask" in standing.obstacle()
+    assert "it is absent" in standing.obstacle()
     solver.turn()
     solver.turn()
     assert solver.session.log.names().count("ask_resumed") == 1

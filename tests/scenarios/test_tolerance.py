@@ -102,8 +102,8 @@ def test_a_segment_that_was_not_trained_costs_the_solver_its_stake_and_another_o
     task = market.run_until(name, "settled")
 
     assert market.slashes(name) == {MALLORY: task.estimate.solver_lock}
-    rewarded = {who: amount for (who, role), amount in market.payments(name).items() if role == "challenger"}
-    assert rewarded in ({VERIFIER1: task.estimate.solver_lock // 2}, {VERIFIER2: task.estimate.solver_lock // 2})
+    from_stake = [role for _, role in market.payments(name) if role in ("challenger", "audit_repaid")]
+    assert from_stake == ["audit_repaid"], "silence rewards nobody"
     assert not market.chain.items(disputes.DISPUTES), "the cheat finds nothing false in the report"
     assert task.solver == SOLVER1
 
@@ -143,8 +143,8 @@ def test_a_cheat_whose_accomplice_passes_it_without_a_replay_is_found_through_a_
     task = market.run_until(name, "settled")
 
     assert set(market.slashes(name)) == {VERIFIER1, MALLORY}
-    assert market.payments(name)[WHISTLE, "whistleblower"] > 0
-    assert market.payments(name)[VERIFIER2, "challenger"] == task.estimate.solver_lock // 2
+    assert not {"whistleblower", "challenger"} & {role for _, role in market.payments(name)}, "both fell silent"
+    assert market.payments(name)[VERIFIER2, "audit_repaid"] > 0
 
 
 @pytest.mark.extended

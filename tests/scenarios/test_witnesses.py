@@ -73,7 +73,7 @@ def test_a_verifier_that_replayed_nothing_is_caught_by_its_witness_though_the_so
         VERIFIER1,
     )
     assert market.slashes(name) == {VERIFIER1: task.estimate.verifier_lock}
-    assert market.payments(name)[WHISTLE, "whistleblower"] == task.estimate.verifier_lock // 2
+    assert (WHISTLE, "whistleblower") not in market.payments(name), "it had no move to make, and silence rewards nobody"
     assert task.solver == SOLVER1
     assert (VERIFIER1, "verifier") not in market.payments(name)
 

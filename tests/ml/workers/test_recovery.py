@@ -169,7 +169,8 @@ def test_a_solver_recomputes_the_very_files_that_its_manifest_names(market: Mark
     market.demand(task_id, segment=3)
     market.run(lambda: len(market.list_checkpoints(task_id)) == len(files))
     assert {path: path.read_bytes() for path in market.list_checkpoints(task_id)} == files
-    assert len(market.logged(SOLVER, "state_recomputed")) >= 3
+    recomputed = {event["segment"] for event in market.logged(SOLVER, "state_recomputed")}
+    assert recomputed - {1} == {2, 3}, "the model is fetched from those who keep it"
 
 
 def test_a_replaced_solver_uploads_requested_states_without_a_demand(market: Market) -> None:
