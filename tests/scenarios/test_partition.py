@@ -19,6 +19,8 @@ from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.pallets.disputes import CHALLENGER_WON
 
 APART_SECONDS = 40.0
+LEAD = 2
+"""Primary blocks by which the majority must be ahead. The lonely validator can be lucky for a while."""
 
 
 class PartitionedMarket(NetworkMarket):
@@ -33,6 +35,13 @@ class PartitionedMarket(NetworkMarket):
         self.is_torn = True
         for other in self.machines[1:]:
             self.network.disconnect(self.machines[0].name, other.name, self.now)
+
+    def count_lead(self) -> int:
+        """Return how many more primary blocks the others' fork has than the first validator's."""
+        alone, other = (machine.ledger for machine in self.machines[:2])
+        common = alone.hash_at(max(alone.finalized_number, other.finalized_number))
+        own, theirs = (ledger._primaries[ledger.head] - ledger._primaries[common] for ledger in (alone, other))
+        return theirs - own
 
     def heal(self) -> None:
         self.is_torn = False
@@ -53,6 +62,8 @@ def test_a_dispute_outlives_a_fork_with_moves_in_it_and_the_crash_of_a_node(tmp_
     market.run(lambda: market.dispute().moves > moves)
     lonely = market.machines[0].ledger.head_header()
     market.run_until(market.now + APART_SECONDS)
+    while market.count_lead() < LEAD:
+        market.pass_block(market.machines[1])
     market.heal()
     market.run(lambda: market.machines[0].ledger.hash_at(lonely.number) not in (None, header_hash(lonely)))
 

@@ -140,7 +140,7 @@ def test_a_cheat_whose_accomplice_passes_it_without_a_replay_is_found_through_a_
     market.run(lambda: len(market.slashes(name)) == 2)
     market.solver("//Solver1")
 
-    task = market.run_until(name, "settled")
+    market.run_until(name, "settled")
 
     assert set(market.slashes(name)) == {VERIFIER1, MALLORY}
     assert not {"whistleblower", "challenger"} & {role for _, role in market.payments(name)}, "both fell silent"

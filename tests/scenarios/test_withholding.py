@@ -11,7 +11,7 @@ from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.commitments import tensor_root
-from solvent.runtime.pallets import blobs, disputes
+from solvent.runtime.pallets import blobs, disputes, tasks
 from solvent.runtime.pallets.proofs.storage import PLACED_STATES
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.holder_markets import BLOBS, LOCK
@@ -54,15 +54,14 @@ def test_a_solver_that_withholds_its_states_loses_and_an_honest_one_settles_the_
     lock = market.task(name).estimate.solver_lock
     market.run(lambda: market.task(name).status == "pooled")
     assert market.slashes(name) == {account("//Mallory"): lock}
-    assert market.payments(name)[account("//Verifier1"), "challenger"] == lock // 2
+    assert (account("//Verifier1"), "challenger") not in market.payments(name), "silence rewards nobody"
     market.leave("//Mallory")
     market.verifier("//Verifier2")
     market.solver("//Solver1")
     task = market.run_until(name, "settled")
     assert task.solver == account("//Solver1")
     assert gain(market, "//Mallory") < -lock
-    assert gain(market, "//Verifier1") >= lock // 2 - FEES
-    assert all(gain(market, suri) > -FEES for suri in ("//Verifier2", "//Solver1", *HOLDERS))
+    assert all(gain(market, suri) > -FEES for suri in ("//Verifier1", "//Verifier2", "//Solver1", *HOLDERS))
     refund = sum(one.amount for one in task.payments if one.role == "refund")
     assert refund > 0
     assert market.slashes(name).keys() == {account("//Mallory")}
@@ -82,7 +81,10 @@ def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_its_solver_p
     assert not task.slashes
     assert "state_demanded" in market.workers["//Verifier1"].session.log.names()
     assert "state_placed" in solver.session.log.names()
-    assert not list(blobs.PLACEMENTS.items(market.chain.chain.state)), "released with the task"
+    model = market.chain.read(tasks.KEPT_MODELS, name).placement
+    assert list(blobs.PLACEMENTS.keys(market.state)) == [model], "the others were released with the task"
+    market.chain.chain.submit(SUBMITTER, disputes.ReleaseModel(name, task.final_root))
+    assert not list(blobs.PLACEMENTS.items(market.state))
     assert not list(PLACED_STATES.items(market.chain.chain.state))
     assert all(holder.seats == 0 for _, holder in blobs.HOLDERS.items(market.chain.chain.state))
 
@@ -138,6 +140,8 @@ def test_without_its_data_no_task_is_assigned_and_the_submitter_pays_only_the_li
     before = market.wealth(SUBMITTER)
     name = market.submit(tiny_task())
     market.chain.blobs.clear()
+    assert not market.play(lambda: market.task(name).status != "pooled", 3 * BLOBS["placement_blocks"])
+    market.chain.chain.submit(SUBMITTER, tasks.Cancel(name))
     task = market.run_until(name, "cancelled")
     assert task.attempt == 0
     assert before - market.wealth(SUBMITTER) < task.estimate.listing_fee + FEES
