@@ -66,11 +66,13 @@ def choose_limit(run: Run, budget: int | None, maximum: int) -> int:
 
 
 def estimate_reserve(run: Run, quote: Quote) -> int:
-    """Return what a run may need besides a quote, in nano-SOLV, if solvers withhold every model and fees rise.
+    """Return what a run may need besides a quote, in nano-SOLV, if fees rise and solvers withhold every model.
 
-    Unlike the quote, it need not be in the account when the run starts.
+    It also suffices to replace one cancelled task. Unlike the quote, it need not be in the account when the run starts.
     """
-    reserve = FEE_RESERVE * quote.fees + sum(estimate_demand(run.client, price.offer) for price in quote.prices)
+    demands = sum(estimate_demand(run.client, price.offer) for price in quote.prices)
+    lost_listing_fee = max((price.offer.estimate.listing_fee for price in quote.prices), default=0)
+    reserve = FEE_RESERVE * quote.fees + max(demands, lost_listing_fee)
     for entry in run.journal.current_entries.values():
         task = run.client.read(tasks.TASKS, entry.task) if entry.is_adopted else None
         if task is not None and task.status not in tasks.OVER:  # no quote has its fees, so as much again is for those

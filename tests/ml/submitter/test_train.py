@@ -189,7 +189,7 @@ def test_nothing_is_paid_without_a_budget_or_an_answer(me: Submitter, monkeypatc
         solvent.train(*call, epoch=3, budget=2)
     with pytest.raises(BudgetExceeded, match=r"more than `budget` 0\.0001 SOLV"):
         solvent.train(*call, steps=7, budget=0.0001)
-    with pytest.raises(InvalidRequest, match=r"`budget=0\.[23]\d?`"):
+    with pytest.raises(InvalidRequest, match=r"`budget=0\.[34]\d?`"):
         solvent.train(*call, steps=7)
     monkeypatch.setattr("builtins.input", lambda question: "n")
     with pytest.raises(BudgetExceeded, match="nothing was submitted"):
