@@ -65,7 +65,7 @@ def test_a_submitter_is_shown_which_workers_can_do_a_task_before_it_pays_and_whi
             assert re.search(obstacle, priced["obstacle"])
         assert client.submit_and_wait(secret_key_of("//Bob"), "workers", workers.SetLimits("verifier", 2**30, 2**20)).ok
         priced = json.loads(invoke("estimate", str(bundle.folder), "--json", "--price-limit", "1000000", *url))
-        assert "wait for a verifier: it needs 3 MiB of memory and 2 MiB of disk, and 0 allow" in priced["obstacle"]
+        assert "wait for a verifier: it needs 3 MiB of memory and 6 MiB of disk, and 0 allow" in priced["obstacle"]
         output = invoke("estimate", str(bundle.folder), "--verbose", *url)
         words = f"runtime version {NOW}. This network has solvers: 1, verifiers: 0."
         assert words in " ".join(output.split())

@@ -10,10 +10,12 @@ import pytest
 
 from solvent.cli.processes import Child, ChildProcesses
 from solvent.client import Client
+from solvent.ml.submitter.tasks.placed_models import read_kept
+from solvent.ml.submitter.tasks.results import kept_folder
 from solvent.node.config import development_genesis
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed
-from solvent.runtime.pallets import disputes, system, tasks
+from solvent.runtime.pallets import system, tasks
 from tests.scenarios.real_nodes import answers, connect_to_new_node, wait
 from tests.scenarios.tiny import program_bytes, tiny_task
 
@@ -76,12 +78,10 @@ def test_verify_gets_a_solver_slashed_that_skipped_a_segment(stage: Stage) -> No
 
 
 @pytest.mark.thorough
-def test_watch_demands_a_withheld_model_which_stops_the_settlement(stage: Stage) -> None:
+def test_watch_gets_a_model_that_its_solver_does_not_serve_and_releases_it(stage: Stage) -> None:
     watch = stage.command("watch", "--from", "//Submitter")
     wait(lambda: "waiting for a solver" in watch.tail(), log=watch.tail)
     stage.work("solver", "withhold")
-    wait(lambda: "Demanded the model" in watch.tail(), 120, watch.tail)
-    record = stage.record
-    demand = stage.client.read(disputes.DEMANDS, disputes.DemandKey(stage.task, tasks.segment_count(record.spec)))
-    assert (record.status, demand.demander, demand.open) == ("disputed", record.submitter, True)
-    wait(lambda: "waiting for the demanded model, up to" in watch.tail(), log=watch.tail)
+    wait(lambda: any((kept_folder() / stage.task.hex()).glob("*")), 120, watch.tail)
+    wait(lambda: read_kept(stage.client, stage.task) is None, log=watch.tail)
+    assert "Demanded the model" not in watch.tail(1_000)
