@@ -198,7 +198,7 @@ def test_demands_for_every_state_cost_the_solvers_accomplice_and_delay_only_as_l
 
 @pytest.mark.parametrize("preset", PRESETS)
 def test_a_whistleblower_demands_in_time_and_refutes_a_proof_that_a_lazy_verifier_passed(preset: str) -> None:
-    with playing(preset) as market:
+    with playing(preset, disputes=SHORT_WEEK) as market:
         market.leave(VERIFIER)
         market.verifier(HOLDERS[0], "rubber-stamp")
         market.whistleblower(STRANGER, extra_segments=10).demander.grace = 1e9
