@@ -68,8 +68,8 @@ def deliver_openly(solver: Solver, task_id: bytes, task: tasks.Task) -> bool:
     return withheld_checkpoints.deliver(solver.session, solver.session.chain, task_id, task, store)
 
 
-def tamper(session: Session, task_inputs: TaskInputs, checkpoint: int) -> Iterator[Tensors]:
-    """Change a frozen weight in one checkpoint, and train on from it. A later model gets the true weight back, or it
+def tamper(session: Session, task_inputs: TaskInputs, checkpoint: int, name: str = FROZEN) -> Iterator[Tensors]:
+    """Change a weight in one checkpoint, and train on from it. A later model gets the true frozen weight back, or it
     could not be delivered."""
     state = initial_state(task_inputs)
     true_weight = state[FROZEN].copy()
@@ -77,9 +77,9 @@ def tamper(session: Session, task_inputs: TaskInputs, checkpoint: int) -> Iterat
         if index:
             state = train_segment(task_inputs, state, index)
         if index == checkpoint:
-            weight = state[FROZEN].copy()
-            weight[3, 5] += 1
-            state = state | {FROZEN: weight}
+            weight = state[name].copy()
+            weight.flat[5] += 1
+            state = state | {name: weight}
         elif index == CHECKPOINTS - 1:
             state = state | {FROZEN: true_weight}
         yield state
@@ -212,7 +212,7 @@ def test_a_whistleblower_refutes_a_passed_proof_from_placed_states(bundle: Bundl
         shares = False
 
     market.verifier("//Verifier1", "rubber-stamp").turn()
-    cheat = enrol_solver(market, "//Mallory", Cheat(partial(tamper, checkpoint=CHECKPOINTS - 2)))
+    cheat = enrol_solver(market, "//Mallory", Cheat(partial(tamper, checkpoint=CHECKPOINTS - 1, name="model.2.weight")))
     cheat._deliver = partial(deliver_openly, cheat)  # type: ignore[method-assign]
     whistleblower = market.whistleblower("//Whistle", extra_segments=64, price=0)
     task_id = submit_offer(market, bundle)
@@ -340,7 +340,7 @@ def test_a_base_by_reference_reaches_neither_the_node_nor_a_placement(
         task_id = submit_offer(market, referring, ask(hub))
         market.run(lambda: is_in_window(market, task_id))
     assert market.chain.read(tasks.OPTIONS, task_id).base_url
-    assert list_placed(market, task_id).keys() == {1, 2, 3}
+    assert list_placed(market, task_id).keys() == {1, 2, 3, 4}
     assert bundle.start_roots[FROZEN] not in market.chain.blobs
     assert not market.run_until(task_id, "settled").slashes
 
@@ -364,7 +364,8 @@ def test_a_private_state_is_placed_and_read_whole_whatever_a_node_calls_frozen(
 
     monkeypatch.setattr(market.chain, "read", read_falsely)
     market.run(lambda: is_in_window(market, task_id))
-    assert [len(roots) for roots in list_placed(market, task_id).values()] == [len(layout)] * 3
+    placed = list_placed(market, task_id)
+    assert [len(placed[segment]) for segment in range(1, CHECKPOINTS)] == [len(layout)] * 3
     assert not market.run_until(task_id, "settled").slashes
 
 
