@@ -528,7 +528,7 @@ def _place(
     root = store.roots()[step]
     state = store.load(step, root)
     is_final = key.segment == tasks.segment_count(spec)
-    placed_layout = layout_of(state)
+    placed_layout: Layout = layout_of(state)
     if is_final or not find_keys(session, key.task):  # a private task's other states are placed whole
         placed_layout = read_placed_layout(session.chain, key.task, placed_layout, is_final)
     answer = _hand_over(session, shared, key, demand, root, state, placed_layout)
