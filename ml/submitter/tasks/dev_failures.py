@@ -16,7 +16,7 @@ from solvent.errors import DevChainFailed
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.runtime.pallets import proofs, tasks, workers
 from solvent.runtime.pallets.proofs.storage import REPLACED, SEARCHING
-from solvent.runtime.pallets.tasks.storage import LIVE, POOLED, PROFILING, TRAINING
+from solvent.runtime.pallets.tasks.storage import ASSIGNED, LIVE, POOLED, PROFILING, TRAINING
 
 CHECK_SECONDS = 3.0
 """Between two looks at the workers."""
@@ -60,7 +60,10 @@ class WorkerWatch:
         if client.read(workers.LOCKS, (worker.account, task_id)) is not None:
             if worker.failure:
                 raise _build_failure(client, worker)
-            if reason:
+            is_asked_again = task.status == ASSIGNED and worker.account in (client.read(tasks.PASSED, task_id) or ())
+            if reason and is_asked_again:
+                self._due = 0.0  # it will give up again, and the task can be cancelled only until the next draw
+            elif reason:
                 raise DevChainFailed(f"{subject} keeps failing at task {name}: {reason}. Mend that, and resume")
             return
         if not _has_dropped(client, worker, task_id, task) or not is_only_worker_of_role(client, worker):
