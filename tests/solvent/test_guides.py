@@ -199,7 +199,7 @@ def test_the_tutorials_commands_catch_a_cheat(terminals: Terminals) -> None:
     wait(lambda: bool(terminals.client.call("disputes_list")["items"]), seconds=120)
     terminals.run(finish)
     [task], [dispute] = (terminals.client.call(method)["items"] for method in ("tasks_list", "disputes_list"))
-    assert (task["status"], task["attempt"], task["segments"]) == ("settled", 2, 11)  # with the initialisation
+    assert (task["status"], task["attempt"], task["segments"]) == ("settled", 2, 17)  # with the initialisation
     assert (dispute["status"], dispute["defender"]) == ("challenger_won", to_ss58(public_key(derive_seed("//Eve"))))
 
 
