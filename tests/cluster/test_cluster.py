@@ -145,7 +145,8 @@ def test_the_command_trains_tasks_side_by_side_and_pauses_when_it_is_stopped(mac
                 print(log.read_text())
         assert client.read(workers.WORKERS, key).capacity == 0
     assert len(machines.take_events()) == 3 * 12
-    assert [line for line in map(json.loads, log.read_text().splitlines()) if line["level"] != "info"] == []
+    warnings = [line for line in map(json.loads, log.read_text().splitlines()) if line["level"] != "info"]
+    assert {line["message"] for line in warnings} == {"switching off"}  # with three proofs at stake
 
 
 def test_one_solver_settles_six_tasks_and_wins_a_dispute_while_machines_are_killed(

@@ -113,7 +113,9 @@ def train(folder: Path, submitter: str, worker_release: str, mode: str) -> None:
         releases = {name: unpack(name, folder, url) for name in {worker_release, submitter}}
         logs = [running.enter_context(releases[worker_release].work(role, folder / role)) for role in ROLES]
         wait_for_workers(client)
-        require_paid_despite_a_demand(client, releases[submitter].submit(file, "--mode", mode), logs)
+        # A full audit, which is today's default, needs workers that support runtime version 8.
+        audit = ("--assurance", "sampled") if worker_release == LAST_RELEASE else ()
+        require_paid_despite_a_demand(client, releases[submitter].submit(file, "--mode", mode, *audit), logs)
 
 
 def wait_for_workers(client: Client) -> None:

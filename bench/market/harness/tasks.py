@@ -24,7 +24,7 @@ from solvent.ml.training.tensor_files import encode_tensors
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
-from solvent.runtime.pallets import blobs, caps, proofs, tasks
+from solvent.runtime.pallets import blobs, caps, proofs, system, tasks
 from solvent.runtime.pallets.proofs import lineage
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.pricing import estimate
@@ -232,9 +232,10 @@ def price_successor(rules: Rules, state: State, terms: TaskTerms) -> int:
     ).escrow
 
 
-def places_data(rules: Rules, state: State) -> bool:
+def places_data(state: State) -> bool:
     """Return whether a new task waits until its data are placed. Before runtime version 8, only holders keep them."""
-    return blobs.places_data(state) if rules.version >= tasks.KEEPING_SINCE else blobs.is_on(state)
+    has_keepers = system.RUNTIME_VERSION.get(state) >= tasks.KEEPING_SINCE
+    return blobs.places_data(state) if has_keepers else blobs.is_on(state)
 
 
 def build_order(
@@ -266,6 +267,6 @@ def build_order(
             boxes = seal_keys((key,), accounts, proxies)
             submit_call = tasks.SubmitFor(counted, "", boxes, (), public_keys((key,))[0])
         calls = [tasks.SubmitWithOptions(submit_call, options) if has_options else submit_call]
-    if places_data(rules, state):
+    if places_data(state):
         calls.append(tasks.PlaceData(tasks.compute_task_id(spec), len(data)))
     return Order(submitter, spec, tuple(calls), (data, tiny.scalars_blob, *tensors))

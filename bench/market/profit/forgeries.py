@@ -96,7 +96,7 @@ class Forger:
         task_id = tasks.compute_task_id(spec)
         self.tasks.append(task_id)
         calls = [submissions[copy.boxes]]
-        if places_data(self.market.rules, self.market.state):
+        if places_data(self.market.state):
             calls.append(tasks.PlaceData(task_id, len(self.market.hosts.blobs[spec.data_blob])))
         return calls
 
