@@ -110,3 +110,22 @@ def test_a_scripts_second_training_is_confirmed(notebook):
     publish(notebook, TWO_TRAININGS)
     document = check(notebook, TWO_TRAININGS)
     assert describe_claim(document).startswith("checked"), document
+
+
+@pytest.mark.thorough
+def test_a_restarted_script_does_not_take_its_second_training_for_its_first(notebook):
+    def train(**terms):
+        module = Lit()
+        module.net.layer.reset_parameters()
+        solvent.train(build_trainer(), module, DataLoader(PAIRS, 4, shuffle=True), **notebook.terms | terms)
+        return digest_weights(module)
+
+    lightning.seed_everything(7)
+    first = train()
+    with crashing_before_load():
+        train(name="second")
+
+    lightning.seed_everything(7)
+    assert train() == first
+    assert train(name="second") != first
+    assert len(list_runs()) == 2

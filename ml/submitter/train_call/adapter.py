@@ -71,7 +71,7 @@ class Adapter(ABC):
         """Return the training that the user's objects would do."""
 
     def list_earlier_seeds(self) -> list[RecordingSeed]:
-        """Return the other seeds under which an earlier call may have described and paid for this training."""
+        """Return the seeds under which an earlier call may have described and paid for this training."""
         return []
 
     def read_stops(self) -> LoopStops:

@@ -237,16 +237,18 @@ class RecordingSeed:
         return {"recording": self.key, "seed": str(self.value), "position": str(self.position), "named": named}
 
     def list_earlier_positions(self, name: str | None) -> list[int]:
-        """Return the other positions from which this training may have been paid for.
+        """Return the positions from which this training may have been paid for, unless that is only its own.
 
         A notebook's cell that runs again finds the generator further on. Each position costs a compilation, so these
-        are only the latest run's, and the start of the stream, where runs without a stored position began.
+        are only the latest run's, and the start of the stream, where runs without a stored position began. If a run
+        began at this one, it comes first: the latest run of a restarted script may be that of a later call.
         """
         runs = [journal for journal in list_recorded_runs(self.key, name) if int(journal.extras["seed"]) == self.value]
         latest = sorted(runs, key=lambda journal: journal.created)[-1:]
         unmarked = [journal for journal in runs if "position" not in journal.extras]
         positions = dict.fromkeys(read_position(journal) for journal in (*latest, *unmarked))
-        return [position for position in positions if position != self.position]
+        others = [position for position in positions if position != self.position]
+        return [self.position, *others] if others and self.position in map(read_position, runs) else others
 
 
 def read_position(journal: Journal) -> int:
