@@ -8,6 +8,7 @@ import shutil
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -162,15 +163,30 @@ def test_a_hub_that_fails_costs_the_solver_nothing(
     assert market.chain.read(workers.WORKERS, (account("//Solver1"), "solver")).bond == bond
 
 
+class PlacedWithValidators:
+    """A view of a chain without holders, on which every task's data has its receipts."""
+
+    def __init__(self, chain: Any) -> None:
+        self._chain = chain
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._chain, name)
+
+    def read(self, storage: Any, *key: Any) -> Any:
+        return SimpleNamespace(status=blobs.PLACED) if storage is blobs.PLACEMENTS else self._chain.read(storage, *key)
+
+
+@pytest.mark.parametrize("is_placed", [False, True])
 def test_a_submitter_uploads_the_base_for_a_solver_that_may_not_reach_the_hub(
-    bundle: Bundle, hub: Hub, tmp_path: Path
+    is_placed: bool, bundle: Bundle, hub: Hub, tmp_path: Path
 ) -> None:
     market = Market(tmp_path)
     market.solver("//Solver1")
     market.verifier("//Verifier1")
+    client: Any = PlacedWithValidators(market.chain) if is_placed else market.chain
     name, delivery, messages = (
         submit(market.chain, bundle, ask(hub)),
-        Delivery(market.chain, secret_key_of(SUBMITTER)),
+        Delivery(client, secret_key_of(SUBMITTER)),
         [],
     )
     hub.site.seen.clear()

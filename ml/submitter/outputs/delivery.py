@@ -200,8 +200,9 @@ class Delivery:
         if has_kept_keys(task_id) or not read_options(self._session, task_id).base_url:
             return False
         placement = self._client.read(blobs.PLACEMENTS, task_id)
-        if placement is not None and placement.status == blobs.PLACED:
-            return False  # holders serve it
+        is_placed = placement is not None and placement.status == blobs.PLACED
+        if is_placed and self._client.read(system.PARAMETERS).blobs.receipts:
+            return False  # holders serve it, but validators do not keep what a hub has
         start_tensors = self._client.read(tasks.STARTS, task_id) or ()
         return bool(self._client.wanted_blobs([tensor.root for tensor in start_tensors]))
 
