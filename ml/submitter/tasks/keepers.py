@@ -26,8 +26,12 @@ class MissingReceipts:
 
     keepers: str
     room: int
+    are_asked: bool = True
+    """Whether the submitter has sent the call that places the data, which follows the payment."""
 
     def __str__(self) -> str:
+        if not self.are_asked:
+            return "its submitter to place its data; if the submission was interrupted, run `solvent task resume`"
         room = f" and reserve {format_size(self.room)} for its model" if self.room else ""
         return f"{self.keepers} to store its data{room}; keep this machine on"
 
@@ -56,7 +60,8 @@ def read_missing_receipts(client: Client, task_id: bytes, task: tasks.Task, at: 
     if had_worker or _is_placed(client, task_id, at):
         return None
     model: tasks.Model | None = client.read(tasks.MODELS, task_id, at)
-    return MissingReceipts(_name_keepers(client), model.size if model else 0)
+    are_asked = client.read(blobs.PLACEMENTS, task_id, at) is not None
+    return MissingReceipts(_name_keepers(client), model.size if model else 0, are_asked)
 
 
 def _is_placed(client: Client, task_id: bytes, at: bytes | None) -> bool:
@@ -101,8 +106,8 @@ def advise_on_absence(client: Client, task_ids: Collection[bytes]) -> Advice:
         data = "the network has the data that no hub or URL of yours serves"
     kept = show_duration(week_blocks(network) * network.block.slot_milliseconds / 1000)
     return Advice(
-        f"You may switch off now: {data}, and keeps the model for {kept} after the task settles. If the run has more "
-        "tasks, they wait until you resume it.",
+        f"You may switch off now: {data}, and keeps the model until this machine has downloaded it, for at most {kept} "
+        "after the task settles. If the run has more tasks, they wait until you resume it.",
         is_last=True,
     )
 

@@ -60,6 +60,7 @@ def test_it_may_switch_off_once_the_receipts_are_final_and_is_told_again_for_the
             client.finalize()
             (leave,) = advice.advise([task])
             assert leave.reason.startswith("You may switch off now: the network has the data, and keeps the model")
+            assert "until this machine has downloaded it" in leave.reason
             assert not list(advice.advise([task]))
 
 
@@ -70,6 +71,15 @@ def test_a_task_without_receipts_says_what_it_waits_for() -> None:
         task = submit(market)
         missing = read_missing_receipts(connect(market), task, market.task(task), None)
         assert str(missing).startswith("validators to store its data and reserve ")
+
+
+def test_a_submission_that_was_interrupted_after_its_payment_says_how_to_complete_it() -> None:
+    with playing("testnet") as market:
+        order = market.order(SUBMITTER, TERMS)
+        market.publish(order)
+        assert market.step([(SUBMITTER, order.calls[0])])[0].ok
+        missing = read_missing_receipts(connect(market), order.task, market.task(order.task), None)
+        assert "`solvent task resume`" in str(missing)
 
 
 def test_the_advice_names_what_only_a_url_serves() -> None:
