@@ -24,7 +24,7 @@ from solvent.ml.submitter import Request, Start, Submitter
 from solvent.ml.submitter.engine.cache_limit import FROZEN_FILE
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.pricing.offer import make_offer
-from solvent.ml.submitter.tasks.results import Trained, kept_folder
+from solvent.ml.submitter.tasks.results import Trained, fetch_final_state, forget_end, kept_folder
 from solvent.ml.submitter.train_call import plain_adapter
 from solvent.ml.submitter.train_call.reuse import fingerprint
 from solvent.ml.training.bundle import Bundle
@@ -219,6 +219,23 @@ def test_the_cache_is_pruned_to_its_limit_except_for_what_a_run_needs(
     assert np.array_equal(again.state[STORED], bundle.start[STORED]), "from the node"
     shutil.rmtree(kept_folder())
     assert ask_cache("prune") == {"freed": BASE.nbytes}
+
+
+def test_a_continued_task_gets_frozen_weights_that_no_node_serves_from_its_base(market: Market) -> None:
+    torch.manual_seed(0)
+    model, loss, optimizer = (names := run_source())["build"]()
+    with Submitter(SUBMITTER, client_of(market)) as me:
+        for _ in range(2):
+            terms = {"steps": 6, "batch_size": 8, "advance": True, "budget": 50, "account": me}
+            solvent.train(model, loss, optimizer, names["DATA"](), **terms)
+    (second,) = (task_id for task_id, task in tasks.TASKS.items(market.state) if task.spec.base)
+    expected = fetch_final_state(client_of(market), second)
+
+    forget_end(second)  # as if its submitter had been away
+    del market.workers["//Solver1"]
+    for root in [root for root, blob in market.chain.blobs.items() if len(blob) >= BASE.nbytes]:
+        del market.chain.blobs[root]
+    np.testing.assert_equal(fetch_final_state(client_of(market), second), expected)
 
 
 @pytest.fixture

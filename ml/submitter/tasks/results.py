@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     import numpy as np
     import torch
 
+    from solvent.formats.state_files import Elsewhere
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.tensors import Layout, Tensors
     from solvent.ml.training.transfers import Place
@@ -455,7 +456,17 @@ def fetch_end(
     readers: groups.Readers | None = client.read(groups.READERS, task_id)
     encrypted_start = readers.start if readers is not None else ()
     blobs = _CachedBlobs(client, task_id, stores_downloads=not end.is_settled, may_map=may_map)
-    find_frozen = partial(fetch_omitted, blobs, encrypted_start, read_local_tensors)
+
+    def find_frozen(wanted: Sequence[Elsewhere]) -> Tensors:
+        try:
+            return fetch_omitted(blobs, encrypted_start, read_local_tensors, wanted)
+        except BlobFailed:  # a task that continues another has uploaded none, but started from that one's
+            base_id = client.read(tasks.TASKS, task_id).spec.base
+            base_end = read_end(client, base_id) if base_id and kept_bundle(base_id) else None
+            if base_end is None:
+                raise
+        return fetch_omitted(blobs, encrypted_start, lambda: fetch_end(client, base_id, base_end)[0], wanted)
+
     with suppress(OSError, training.tensors.ArtifactError):
         content = training.tensor_files.read_file(_state_file(task_id, end.root))
         return read_hashed(content, end.root, find_frozen, layout)
