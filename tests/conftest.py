@@ -57,6 +57,7 @@ pytest.register_assert_rewrite(
     "tests.scenarios.real_nodes",
     "tests.scenarios.restarting_market",
     "tests.solvent.certificates.verifying",
+    "tests.support.backends",
 )
 
 # The same examples in every run, however fast the machine is.

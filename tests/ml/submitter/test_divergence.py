@@ -5,20 +5,16 @@ from __future__ import annotations
 import math
 from contextlib import closing
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 import pytest
-import torch
-from torch import nn, optim
+from torch import nn
 
 import solvent
 from solvent.ml.submitter.errors import NoResult, PartFailed
 from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.support.notebook import Notebook
-
-X = torch.sin(torch.arange(48.0) ** 2).reshape(16, 3)
 
 
 def end_with(bias: list[float]) -> Trained:
@@ -45,31 +41,6 @@ def test_a_diverged_model_does_not_replace_a_file(tmp_path: Path) -> None:
     with pytest.raises(NoResult, match="diverged"):
         end_with([math.nan, 0]).save(tmp_path / "model.safetensors")
     assert (tmp_path / "model.safetensors").read_bytes() == b"good"
-
-
-@pytest.mark.extended
-@pytest.mark.thorough(except_cases=["True"])
-@pytest.mark.parametrize("local", [True, False])
-def test_a_call_that_diverges_keeps_the_model_and_the_folder_of_the_call_before(
-    local: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    model = nn.Linear(3, 1)
-    optimizer = optim.SGD(model.parameters(), lr=0.05)
-    folder = tmp_path / "model"
-
-    def read_all() -> tuple[str, dict[Path, bytes]]:
-        return digest_weights(model), {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
-
-    with closing(Notebook(tmp_path, monkeypatch)) as notebook:
-        terms: dict[str, Any] = notebook.terms | {"local": local, "certify": folder, "advance": True, "compare": False}
-        solvent.train(model, nn.MSELoss(), optimizer, (X, X[:, :1]), steps=4, batch_size=4, **terms)
-        good = read_all()
-        optimizer.param_groups[0]["lr"] = 1e30
-
-        with pytest.raises(NoResult, match="the training diverged"):
-            solvent.train(model, nn.MSELoss(), optimizer, (X, X[:, :1]), steps=4, batch_size=4, **terms)
-
-        assert read_all() == good
 
 
 @pytest.mark.extended

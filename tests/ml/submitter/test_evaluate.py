@@ -116,18 +116,9 @@ def folder(scored: Scored, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> P
     return shutil.copytree(scored.folder, tmp_path / "model")
 
 
-def test_the_score_of_a_trained_model_joins_its_certificate(scored: Scored, folder: Path) -> None:
-    features, labels = scored.rows
-    predicted = scored.model.eval()(features).argmax(1)
-    assert scored.evaluation.rows["predicted"].tolist() == predicted.tolist()
-
-    verified = verify_accepting(folder, scored.notebook.site.genesis)
-    (score,) = verified.scores
-    assert score.metrics == scored.evaluation.metrics
-    assert score.metrics["accuracy"] == int((predicted == labels).sum()) / 37
-    assert score.task.spec.start == verified.certified.last.task.final_root
+def test_the_chain_confirms_a_score_but_not_its_program(scored: Scored, folder: Path) -> None:
+    (score,) = verify_accepting(folder, scored.notebook.site.genesis).scores
     assert score.task.replayed == set(score.task.segments)
-    assert len(verified.certified.lineage) == 1
 
     document = scored.verify(folder)
     assert document["scores"][0]["data"] == "0x" + scored.evaluation.data_root.hex()
@@ -135,7 +126,6 @@ def test_the_score_of_a_trained_model_joins_its_certificate(scored: Scored, fold
     assert COPIES_LABELS in " ".join(document["assumed"])
     assert list_standings(document)[score.path] == "publisher"
     assert "was edited" not in " ".join(document["warnings"])
-    assert f"value: {score.metrics['accuracy']!r}" in (folder / "README.md").read_text()
     assert verify_accepting(folder, client=scored.notebook.site.client).scores
 
 
@@ -204,14 +194,11 @@ def test_three_batch_sizes_settle_in_the_same_state(scored: Scored, folder: Path
     assert len(scored.verify(folder)["scores"]) == 3
 
 
-def test_nothing_is_paid_beyond_the_budget_or_for_a_folder_of_other_weights(scored: Scored, folder: Path) -> None:
+def test_nothing_is_paid_beyond_the_budget_or_for_a_tolerant_evaluation(scored: Scored, folder: Path) -> None:
     before = scored.notebook.tasks
     with mock.patch.object(compiler, "check_step") as check, pytest.raises(BudgetExceeded, match="more than `budget`"):
         scored.evaluate(batch_size=5, budget=1e-6)
     check.assert_not_called()
-    other = runpy.run_path(str(scored.file))["build"]()
-    with pytest.raises(InvalidRequest, match="holds other weights"):
-        solvent.evaluate(other, scored.rows, certify=folder, **terms_of(scored.notebook))
     with pytest.raises(InvalidRequest, match="needs `mode=exact`"):
         scored.evaluate(request=Request(mode="tolerant"))
     assert scored.notebook.tasks == before

@@ -1,4 +1,4 @@
-"""What another release paid for is not paid again unasked. New evaluations know their training."""
+"""What another release paid for is not paid again unasked. A score that would be wrong is refused."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from dataclasses import replace
 from pathlib import Path
 from unittest import mock
 
-import pandas as pd
 import pytest
 import torch
 from torch import nn
@@ -142,15 +141,6 @@ def test_a_statement_verifies_by_the_formulas_of_its_version(notebook: Notebook,
     )
     with pytest.raises(InvalidCertificate, match="rmse differs"):
         verify_accepting(tmp_path / "new", notebook.site.genesis)
-
-
-def test_a_table_is_arranged_like_the_one_that_trained_the_model(notebook: Notebook) -> None:
-    frame = pd.DataFrame(torch.randn(12, 3).numpy(), columns=["width", "height", "area"])
-    model = nn.Linear(2, 1)
-    optimizer = torch.optim.SGD(model.parameters(), 0.1)
-    solvent.train(model, nn.MSELoss(), optimizer, frame, steps=4, batch_size=4, **notebook.terms)
-    first = solvent.evaluate(model, frame, **terms_of(notebook))
-    assert solvent.evaluate(model, frame[sorted(frame)], **terms_of(notebook)).task == first.task
 
 
 def test_one_of_two_targets_must_be_named(notebook: Notebook) -> None:

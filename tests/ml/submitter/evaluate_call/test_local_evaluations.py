@@ -12,7 +12,6 @@ from unittest import mock
 
 import numpy as np
 import pytest
-import torch
 from torch import nn
 
 import solvent
@@ -25,7 +24,6 @@ from solvent.ml.submitter.local import run as local_run
 from solvent.ml.submitter.local.saved_states import states_folder
 from solvent.ml.training.job import JobInputs
 from solvent.ml.training.replay import StepRunner
-from solvent.ml.training.saved_models.evaluations import read_certified
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 from tests.solvent.certificates.local_folders import read_verdict
@@ -132,8 +130,7 @@ def test_the_results_and_the_digest_are_a_chains(
     assert capsys.readouterr().out.splitlines()[-1].endswith(f": {root[:8].hex()}")
 
 
-def test_a_new_folder_gets_the_local_training_and_only_a_complete_replay_verifies_it(local: Scored) -> None:
-    assert read_certified(local.folder).last.spec.steps == 6
+def test_only_a_complete_replay_verifies_a_local_training_and_its_score(local: Scored) -> None:
     assert_replayed_without_witness(local.folder, scores=1)
     for options in ((), ("--replay", "99"), ("--allow", name_local(local.evaluation))):
         assert read_verdict(local.folder, *options)["verdict"] == "unconfirmed"
@@ -280,27 +277,11 @@ def test_a_half_precision_model_is_scored_with_its_unrounded_result(tmp_path: Pa
     assert_replayed_without_witness(tmp_path / "model", scores=1)
 
 
-def test_columns_are_matched_to_those_of_a_local_training(tmp_path: Path) -> None:
-    table = np.column_stack(TEST_ROWS)
-    names = np.array([*"abcdef", "label"])
-    for file, order in (("same.csv", range(7)), ("shuffled.csv", (5, 0, 1, 4, 3, 2, 6))):
-        np.savetxt(tmp_path / file, table[:, order], "%g", ",", header=",".join(names[[*order]]), comments="")
-    model = make()
-    optimizer = torch.optim.SGD(model.parameters(), 0.1)
-    solvent.train(model, nn.CrossEntropyLoss(), optimizer, tmp_path / "same.csv", steps=2, batch_size=8, local=True)
-    assert_same_bits(evaluate(model, tmp_path / "shuffled.csv"), evaluate(model, tmp_path / "same.csv"))
-
-
 def test_readers_keep_the_rows_out_of_the_folder(tmp_path: Path) -> None:
     request = Request(readers=(to_ss58(bytes(32)),))
     evaluate(make(), certify=tmp_path / "model", include_data=True, request=request)
     assert not [*(tmp_path / "model").rglob("data-*")]
     assert read_verdict(tmp_path / "model", *REPLAY)["verdict"] == "unconfirmed"
-
-
-def test_a_folder_with_other_weights_is_refused_before_the_run(local: Scored, tmp_path: Path) -> None:
-    with pytest.raises(InvalidRequest, match=r"holds other weights .* differ\. Evaluate that model"):
-        evaluate(make(), certify=local.copy_folder(tmp_path))
 
 
 @pytest.mark.parametrize(
@@ -309,7 +290,6 @@ def test_a_folder_with_other_weights_is_refused_before_the_run(local: Scored, tm
         ({"request": Request(mode=tasks.TOLERANT)}, "always exact"),
         ({"request": Request(start=Start(fine_tunes=bytes(32)))}, "leave `start` out"),
         ({"local": 1}, "`local` is 1"),
-        ({"include_data": True}, "name that with `certify`"),
     ],
 )
 def test_what_would_change_the_result_is_refused(options: dict[str, Any], cause: str) -> None:

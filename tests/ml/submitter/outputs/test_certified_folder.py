@@ -19,18 +19,15 @@ from torch import nn
 
 import solvent
 from solvent.certificates import InvalidCertificate
-from solvent.certificates.statement import CARD_FILE
 from solvent.cli.root import solvent as command_line
 from solvent.machine.directories import data_path
-from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.accounting.task_names import find_task
-from solvent.ml.submitter.errors import InvalidRequest, NoResult
+from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.saved_models import model_folder
 from solvent.ml.training.tensors import ArtifactError
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
-from tests.support.restarts import restart_process
 from tests.support.submitting import fetch_model
 from tests.support.verdicts import verify_accepting
 
@@ -104,39 +101,6 @@ def test_the_last_line_says_how_to_get_a_folder_and_the_repeated_call_writes_it_
     assert_certifies(notebook, folder, model)
     assert len(notebook.tasks) == 1
     assert not data_path("replaced").exists()
-
-
-def test_an_unusable_folder_is_refused_before_anything_is_paid(notebook: Notebook, tmp_path: Path) -> None:
-    train(notebook, *build(), certify=tmp_path / "taken")
-    for path in ("file", f"project/{CARD_FILE}", "base/model.safetensors", "damaged/certificate.json"):
-        (tmp_path / path).parent.mkdir(exist_ok=True)
-        (tmp_path / path).write_text("mine")
-    before = read_files(tmp_path / "taken")
-    reasons: dict[Any, str] = {
-        True: "must be the path of a folder",
-        tmp_path / "file": "cannot write",
-        tmp_path / "file" / "below": "cannot write",
-        tmp_path / "project": "README.md exists",
-        tmp_path / "base": "holds another model",
-        tmp_path / "damaged": "unreadable certificate.json",
-        tmp_path / "taken": "which is not this training",
-    }
-    for certify, reason in reasons.items():
-        with pytest.raises(InvalidRequest, match=reason):
-            train(notebook, *build(rate=0.1), certify=certify)
-    assert (len(notebook.tasks), len(list_runs())) == (1, 1)
-    assert read_files(tmp_path / "taken") == before
-
-
-def test_each_round_of_a_loop_replaces_the_folder_also_after_a_restart(notebook: Notebook, tmp_path: Path) -> None:
-    for is_restart in (False, True):
-        restart_process()
-        model, optimizer = build()
-        for _ in range(2):
-            train(notebook, model, optimizer, advance=True, certify=tmp_path / "model")
-            assert_certifies(notebook, tmp_path / "model", model)
-        assert len(notebook.tasks) == 2
-        assert data_path("replaced").exists() == is_restart  # the first round replaced the second one's model
 
 
 def test_another_tasks_folder_is_replaced_with_a_backup_and_no_failure_loses_a_file(

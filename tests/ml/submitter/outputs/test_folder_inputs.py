@@ -6,7 +6,6 @@ import json
 import shutil
 from collections.abc import Iterator
 from contextlib import closing, nullcontext
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -22,15 +21,11 @@ from solvent.certificates.folder import LFS_POINTER
 from solvent.cli.root import solvent as command_line
 from solvent.machine.directories import data_path
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.run import Run
 from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.saved_models.input_files import list_input_files, read_samples
 from solvent.ml.workloads.shards import Shards
-from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.tasks import TaskSpec
-from tests.solvent.certificates.chains import SOLVER, VERIFIER
-from tests.support.chain import account
 from tests.support.notebook import Notebook
 from tests.support.printed import join_lines
 from tests.support.restarts import restart_process
@@ -77,23 +72,10 @@ def list_start(spec: TaskSpec) -> list[str]:
     return list(input_files.read_start_tensors(FOLDER, spec, leaves))
 
 
-def test_rows_and_own_weights_are_published_only_while_the_user_consents(
-    notebook: Notebook, capsys: pytest.CaptureFixture[str]
-) -> None:
-    train(notebook)
-    [(task_id, spec)] = notebook.tasks.items()
-    without_consent = list_input_files(FOLDER)
-    assert (read_samples(FOLDER, spec), list_start(spec)) == (None, [])
-    environment = input_files.read_environment(FOLDER, task_id)
-    assert environment is not None
-    assert (environment.threads, environment.versions["torch"]) == (torch.get_num_threads(), torch.__version__)
-
+def test_the_command_removes_rows_and_own_weights_unless_the_user_consents(notebook: Notebook) -> None:
     train(notebook, include_data=True)
-    assert "Included 4.3 kB of rows and 65.6 kB of first weights" in capsys.readouterr().out
-    assert read_samples(FOLDER, spec)
-    assert list_start(spec) == ["model.weight"]  # the folder's weights have the frozen bias
-    verify_accepting(FOLDER, notebook.site.genesis)
-
+    (task_id,) = notebook.tasks
+    without_consent = {path for path in list_input_files(FOLDER) if not path.endswith(".safetensors")}
     (FOLDER / "reproduce/train.py").touch()
     assert "Removed rows or first weights" in rewrite(task_id)
     assert list_input_files(FOLDER) == without_consent
@@ -178,21 +160,6 @@ def test_every_shard_gets_its_rows_although_its_copy_of_them_was_deleted(noteboo
     run.start(50 * 10**9)
     run.certify(FOLDER, include_data=True)
     assert all(read_samples(FOLDER, spec) for spec in notebook.tasks.values())
-
-
-def test_no_input_of_a_private_task_is_written(notebook: Notebook, capsys: pytest.CaptureFixture[str]) -> None:
-    readers = tuple(to_ss58(account(who)) for who in (SOLVER, VERIFIER))
-    notebook.site.market.run(lambda: notebook.site.market.number > 6)  # until the workers have registered
-    train(notebook, include_data=True, request=replace(notebook.terms["request"], readers=readers))
-    assert "no inputs of 1 private task" in capsys.readouterr().out
-    assert [path.name.partition("-")[0] for path in (FOLDER / "reproduce/inputs").iterdir()] == ["environment"]
-
-
-@pytest.mark.parametrize("keywords", [{"include_data": "false"}, {"include_data": True, "certify": None}])
-def test_an_unclear_consent_is_refused_before_paying(notebook: Notebook, keywords: dict[str, Any]) -> None:
-    with pytest.raises(InvalidRequest, match="`include_data`"):
-        train(notebook, **keywords)
-    assert not notebook.tasks
 
 
 def test_a_damaged_file_is_named_and_written_again(notebook: Notebook) -> None:

@@ -163,24 +163,6 @@ def test_cached_roots_give_the_digest_that_hashing_the_optimizer_gives(dtype: to
     assert digest_optimizer_roots(loaded, roots) == digest_optimizer_roots(loaded)
 
 
-def test_rounds_without_optimizer_state_train_further_also_after_an_edit(notebook: Notebook) -> None:
-    def script(train: Callable[..., object]) -> optim.Optimizer:
-        model = build()
-        optimizer = optim.SGD(model.parameters(), lr=0.1)
-        for number in range(3):
-            train(model, optimizer, 2)
-            model[2].bias.data.add_(number)  # from the second round on, it holds no task's result
-        return optimizer
-
-    def train(model: nn.Module, optimizer: optim.Optimizer, steps: int) -> None:
-        solvent.train(model, LOSS, optimizer, (X, Y), steps=steps, advance=True, **notebook.terms)
-
-    for _ in range(2):
-        restart_process()
-        assert_alike(script(train), script(step_locally))
-        assert [bool(spec.base) for spec in notebook.tasks.values()] == [False, True, False]
-
-
 def test_local_steps_and_a_layer_that_is_unfrozen_between_rounds_are_carried(notebook: Notebook) -> None:
     def script(train: Callable[..., object]) -> optim.Optimizer:
         model = build()

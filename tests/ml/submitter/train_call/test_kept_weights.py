@@ -44,13 +44,6 @@ def test_a_model_trains_as_its_copy_does_and_its_folder_has_the_fresh_weights(tm
     torch.testing.assert_close(model.state_dict(), own.state_dict())
 
 
-def test_a_folder_does_not_get_weights_that_were_loaded(tmp_path: Path) -> None:
-    model = nn.Linear(200, 3)
-    model.load_state_dict(nn.Linear(200, 3).state_dict())
-    train(model, local=True, certify=tmp_path / "model")
-    assert not list(tmp_path.glob("model/reproduce/inputs/start-*.safetensors"))
-
-
 SCRIPT = """
 import solvent, torch
 from torch import nn

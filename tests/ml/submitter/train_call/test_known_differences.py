@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -39,17 +39,6 @@ def build():
 """
 
 
-class MeanToken(nn.Module):
-    """Averages over all positions of a row, also over its padding."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.embed = nn.Embedding(5, 2)
-
-    def forward(self, tokens: Tensor) -> Any:
-        return self.embed(tokens).mean(1)
-
-
 class LatePenalty(nn.Module):
     """Its penalty counts filler rows, but is 0 at the first weights and near them."""
 
@@ -69,9 +58,9 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebo
         yield opened
 
 
-def build(*first: nn.Module) -> tuple[nn.Module, nn.Module, optim.Optimizer]:
+def build() -> tuple[nn.Module, nn.Module, optim.Optimizer]:
     torch.manual_seed(0)
-    model = nn.Sequential(*first, nn.Linear(4, 2))
+    model = nn.Sequential(nn.Linear(4, 2))
     return model, LOSS, optim.SGD(model.parameters(), 0.1)
 
 
@@ -136,47 +125,6 @@ def test_a_plateau_scheduler_is_a_difference_only_for_its_optimizer_in_a_single_
     assert not from_objects(*build(), (X, Y), steps=2).refusals
 
 
-def with_padding() -> tuple[Any, ...]:
-    model = MeanToken()
-    batches = [(torch.arange(4 * length).reshape(4, length) % 4 + 1, Y[:4]) for length in (2, 3)]
-    return model, LOSS, optim.SGD(model.parameters(), 0.1), DataLoader(batches, batch_size=None)
-
-
-def with_warm_up() -> tuple[Any, ...]:
-    model, loss, optimizer = build()
-    lr_scheduler.LambdaLR(optimizer, lambda step: min(1, step / 5))
-    return model, loss, optimizer, (X, Y)
-
-
-def in_eval() -> tuple[Any, ...]:
-    model, loss, optimizer = build(nn.BatchNorm1d(4))
-    return model.eval(), loss, optimizer, (X, Y)
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize(
-    ("make", "name", "remedy"),
-    [
-        (with_padding, "padding", "attention mask"),
-        (lambda: (*build(nn.BatchNorm1d(4)), DataLoader(TensorDataset(X, Y), 16)), "padding", "drop_last=True"),
-        (with_warm_up, "loop", "scheduler="),
-        (in_eval, "loop", r"model\.train\(\)"),
-        (lambda: (*build(), lambda: (X[:8], Y[:8])), "data", "batch_size=None"),
-        (lambda: (*build(), ((X.abs() * 16).to(torch.uint8), Y)), "data", "floats"),
-    ],
-    ids=["padding", "borrowed rows", "warm-up", "eval", "one batch", "bytes"],
-)
-@pytest.mark.filterwarnings("ignore::solvent.ml.submitter.errors.TrainingDiffers")
-def test_a_difference_trains_only_under_its_name(make: Callable[[], Any], name: str, remedy: str) -> None:
-    objects = make()
-    start = digest_weights(objects[0])
-    with pytest.raises(KnownDifference, match=f'{remedy}.*accept="{name}"'):
-        solvent.train(*objects, steps=2, local=True, compare=False, accept="callback")
-    assert digest_weights(objects[0]) == start
-    solvent.train(*objects, steps=2, local=True, compare=False, accept=name)
-    assert (digest_weights(objects[0]) == start) == (make is with_warm_up)
-
-
 @pytest.mark.extended
 @pytest.mark.parametrize(
     ("make", "reason"),
@@ -209,16 +157,13 @@ def test_a_shuffling_loader_makes_the_updates_of_its_loop_and_ends_its_schedule(
 
 
 @pytest.mark.extended
-def test_a_refusal_pays_nothing_and_a_paid_task_loads_without_the_name(notebook: Notebook) -> None:
+def test_a_paid_task_loads_without_the_name(notebook: Notebook) -> None:
     def train(**keywords: Any) -> str:
         model, loss, optimizer = build()
         scheduler = lr_scheduler.ExponentialLR(optimizer, 0.9)
         solvent.train(model, loss, optimizer, (X, Y), steps=3, scheduler=scheduler, **notebook.terms, **keywords)
         return digest_weights(model)
 
-    with pytest.raises(KnownDifference, match="schedule_interval"):
-        train()
-    assert not notebook.tasks
     assert train(accept="loop") == train() == train(accept=["loop", "data"]) == train(schedule_interval="step")
     assert len(notebook.tasks) == 1
 

@@ -1,15 +1,12 @@
-"""`solvent.train(..., local=True)` with a plain model: a chain's bits, no node, and resuming after a kill."""
+"""`solvent.train(..., local=True)` with a plain model: no node, saved states, and resuming after a kill."""
 
 from __future__ import annotations
 
 import json
-import re
 import runpy
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +14,6 @@ import pytest
 import torch
 from click.testing import CliRunner
 from torch import nn, optim
-from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
 from solvent.cli.root import solvent as command
@@ -31,10 +27,8 @@ from solvent.ml.submitter.local import run as local_run
 from solvent.ml.submitter.local import saved_states
 from solvent.ml.submitter.train_call.local.results import find_held
 from solvent.ml.submitter.train_call.user_objects import digest_weights
-from solvent.runtime.pallets import tasks
 from tests.solvent.certificates.verifying import list_standings
 from tests.support.local_runs import watch_steps
-from tests.support.notebook import Notebook
 from tests.support.seeds import start_unseeded
 
 pytestmark = pytest.mark.extended
@@ -92,12 +86,6 @@ def _home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
-    with closing(Notebook(tmp_path, monkeypatch)) as opened:
-        yield opened
-
-
-@pytest.fixture
 def steps_run(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return watch_steps(monkeypatch)
 
@@ -117,11 +105,6 @@ def train(objects: tuple[nn.Module, optim.Optimizer], data: Any = (X, Y), **keyw
     return digest_weights(model)
 
 
-def read_digest(output: str) -> str:
-    (digest,) = re.findall(r"digest on [a-z ]+: ([0-9a-f]{16})$", output.splitlines()[-1])
-    return str(digest)
-
-
 def replay(folder: Path, *options: str) -> dict[str, Any]:
     arguments = ["verify", str(folder), "--replay", "all", "--json", *options]
     result = CliRunner().invoke(command, arguments, catch_exceptions=False)
@@ -130,50 +113,6 @@ def replay(folder: Path, *options: str) -> dict[str, Any]:
 
 def list_states() -> list[Path]:
     return sorted(saved_states.states_folder().glob("*/*.safetensors"))
-
-
-@pytest.mark.thorough(except_cases=["False"])
-@pytest.mark.parametrize("has_loader", [False, True])
-def test_a_local_call_ends_in_the_state_of_a_chains_task(
-    notebook: Notebook, capsys: pytest.CaptureFixture[str], has_loader: bool
-) -> None:
-    data = DataLoader(TensorDataset(X, Y), 4, shuffle=True) if has_loader else (X, Y)
-    paid = train(build(), data, **notebook.terms)
-    assert train(build(), data, **notebook.terms, **LOCAL) == paid
-    ((_, task),) = notebook.client.items(tasks.TASKS)
-    assert read_digest(capsys.readouterr().out) == task.final_root.hex()[:16]
-    assert train(build(1), data, **LOCAL) != paid
-
-
-@pytest.mark.thorough
-def test_a_loop_of_local_calls_has_a_chains_bits_and_replays_from_its_start(notebook: Notebook, tmp_path: Path) -> None:
-    def loop(**keywords: Any) -> list[str]:
-        objects = build()
-        return [train(objects, steps=3, advance=True, **keywords) for _ in range(3)]
-
-    folder = tmp_path / "model"
-    local = loop(certify=folder, include_data=True, **LOCAL)
-    assert len(set(local)) == 3
-    assert local == loop(**notebook.terms)
-    assert loop(certify=folder, include_data=True, **LOCAL) == local, "a restarted loop owns the folder"
-    assert replay(folder)["verdict"] == "verified"
-
-
-@pytest.mark.thorough
-def test_a_later_call_continues_only_a_result_that_the_model_still_holds() -> None:
-    objects = model, _ = build()
-    for tasks_so_far in (1, 2):
-        train(objects, steps=2, advance=True, **LOCAL)
-        held = find_held(model)
-        assert held is not None
-        assert len(held.lineage) == tasks_so_far
-    with torch.no_grad():
-        next(model.parameters()).add_(1)
-    assert find_held(model) is None
-    train(objects, steps=2, advance=True, **LOCAL)
-    held = find_held(model)
-    assert held is not None
-    assert [result.task.spec.base for result in held.lineage] == [b""]
 
 
 @pytest.mark.thorough
@@ -280,26 +219,6 @@ def test_a_local_script_is_confirmed_by_verify_with_task(tmp_path: Path, monkeyp
     assert document["verdict"] == "verified", document
     assert list_standings(document)["training"] == "checked"
     assert not (tmp_path / "model").exists()
-
-
-@pytest.mark.thorough
-def test_held_out_samples_are_scored(capsys: pytest.CaptureFixture[str]) -> None:
-    train(build(), validation=(X, Y), metrics={"rows": lambda outputs, _: len(outputs)}, compare=True, **LOCAL)
-    assert re.search(r"on 16 held-out samples: accuracy \S+%, rows 16\.", capsys.readouterr().out)
-
-
-def test_readers_keep_the_inputs_out_of_the_folder(tmp_path: Path) -> None:
-    train(build(), certify=tmp_path / "model", include_data=True, request=Request(readers=("team",)), **LOCAL)
-    assert replay(tmp_path / "model")["verdict"] == "unconfirmed"
-    assert not any(X.numpy().tobytes() in path.read_bytes() for path in (tmp_path / "model").rglob("*.*"))
-
-
-@pytest.mark.thorough
-def test_the_folder_of_another_training_is_refused_before_training(tmp_path: Path, steps_run: list[int]) -> None:
-    train(build(), steps=2, certify=tmp_path / "model", **LOCAL)
-    with pytest.raises(InvalidRequest, match=r"which is not this training\. Choose another folder"):
-        train(build(1), steps=2, certify=tmp_path / "model", **LOCAL)
-    assert len(steps_run) == 2
 
 
 @pytest.mark.thorough

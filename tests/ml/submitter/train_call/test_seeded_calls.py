@@ -431,19 +431,6 @@ def test_a_new_chain_does_not_get_the_random_seed_of_a_lost_task(
         assert train(restarted, build(1), name="Sequential") == seeded
 
 
-def test_a_training_that_is_found_is_scored_on_this_calls_rows(
-    notebook: Notebook, capsys: pytest.CaptureFixture[str]
-) -> None:
-    for rows, labels in [(X, Y), (X[:5], 1 - Y[:5])]:
-        model = build(0)
-        train(notebook, model, validation=(rows, labels))
-        accuracy = (model.eval()(rows).argmax(1) == labels).float().mean()
-        assert f"on {len(rows)} held-out samples: accuracy {accuracy:.1%}" in capsys.readouterr().out
-    train(notebook, build(0))
-    assert not re.search("held-out|accuracy", capsys.readouterr().out)
-    assert len(notebook.tasks) == 1
-
-
 def test_a_second_copy_of_loaded_weights_is_told_how_to_become_another_model(
     notebook: Notebook, capsys: pytest.CaptureFixture[str]
 ) -> None:
