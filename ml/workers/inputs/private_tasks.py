@@ -31,7 +31,7 @@ from solvent.ml.privacy.keys import Keys, are_tagged_for, open_keys, public_keys
 from solvent.ml.training.proof import Name, plain_blob_root
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.inputs.accepted_jobs import has_accepted
-from solvent.ml.workers.resources.limits import BLOBS, TaskRefused
+from solvent.ml.workers.resources.limits import BLOBS, CannotRun
 from solvent.ml.workers.resources.task_folders import KEY_FILE
 from solvent.ml.workers.service.session import Session
 from solvent.proven import is_development_chain, require_named_network, require_proven
@@ -154,10 +154,10 @@ def find_keys(session: Session, task_id: bytes) -> Keys:
 
 
 def require_unserved(session: Session, task_id: bytes) -> None:
-    """Raise `TaskRefused` for a private task if others can read this worker's folder."""
+    """Raise `CannotRun` for a private task if others can read this worker's folder."""
     url = session.secrecy.served_at
     if url and not url.startswith("file:"):  # that is for this machine alone
-        raise TaskRefused(
+        raise CannotRun(
             f"task {task_id.hex()} is private, and this solver serves its folder at {url}: "
             "omit --states-url to work on private tasks"
         )

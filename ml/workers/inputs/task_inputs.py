@@ -241,7 +241,7 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
     needed = session.chain.read(tasks.NEEDS, task_id) or system.FIRST_RULES
     supported = worker_version(session.chain.read(system.RUNTIME_VERSION))
     if needed > supported:
-        raise TaskRefused(
+        raise CannotRun(
             f"the task needs runtime version {needed}, and this release supports versions up to {supported}: "
             "install a newer one"
         )
