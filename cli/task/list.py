@@ -18,7 +18,8 @@ from solvent.ml.submitter.accounting.journal import BUILT_IN_PLANS, EntryState, 
 from solvent.ml.submitter.accounting.task_names import list_names
 from solvent.ml.submitter.pricing.costs import has_pruned_payments, paid_for
 from solvent.ml.submitter.tasks.snapshots import find_tasks
-from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.pallets import disputes
+from solvent.runtime.pallets.tasks import Task, TaskStatus
 
 
 @click.command(name="list")
@@ -36,6 +37,7 @@ def list_tasks(submitter: bytes | None, status: str | None, only_runs: bool, url
         fees = {} if only_runs else list_task_fees(client, tasks, submitter)
         chain = client.genesis_hash()
         shown = {} if as_json or only_runs else tasks
+        statuses = {task_id: _name_status(client, task_id, task) for task_id, task in tasks.items()}
         updates = {task_id: len(range(*count_updates(client, task.spec))) for task_id, task in shown.items()}
     runs = []
     for run in list_runs().values():
@@ -45,7 +47,7 @@ def list_tasks(submitter: bytes | None, status: str | None, only_runs: bool, url
         is_unsubmitted = all(entry.state is EntryState.SENDING for entry in run.entries)
         if has_listed_task or (is_unsubmitted and not status):
             runs.append(run)
-    run_documents = [_run_document(run, tasks) for run in runs]
+    run_documents = [_run_document(run, tasks, statuses) for run in runs]
 
     if as_json and only_runs:
         print_json(run_documents)
@@ -57,7 +59,13 @@ def list_tasks(submitter: bytes | None, status: str | None, only_runs: bool, url
         elif only_runs:
             say("No runs.")
         if not only_runs:
-            _print_tasks(tasks, names, fees, updates)
+            _print_tasks(tasks, statuses, names, fees, updates)
+
+
+def _name_status(client: Client, task_id: bytes, task: Task) -> str:
+    """Return a task's status. The chain calls it disputed also if a checkpoint is only demanded."""
+    has_only_demands = task.status == TaskStatus.DISPUTED and client.read(disputes.LINES, task_id) is None
+    return "awaiting a checkpoint" if has_only_demands else task.status
 
 
 def _list_task_documents(
@@ -80,7 +88,11 @@ def _print_runs(documents: Sequence[Mapping[str, Any]]) -> None:
 
 
 def _print_tasks(
-    tasks: Mapping[bytes, Task], names: Mapping[bytes, str], fees: Mapping[bytes, int], updates: Mapping[bytes, int]
+    tasks: Mapping[bytes, Task],
+    statuses: Mapping[bytes, str],
+    names: Mapping[bytes, str],
+    fees: Mapping[bytes, int],
+    updates: Mapping[bytes, int],
 ) -> None:
     if not tasks:
         say("No tasks.")
@@ -90,7 +102,7 @@ def _print_tasks(
             names.get(task_id, ""),
             "0x" + task_id.hex(),
             name_kind(task),
-            task.status,
+            statuses[task_id],
             f"{updates[task_id]:,}",
             str(task.attempt),
             show_amount(task.escrow),
@@ -102,7 +114,7 @@ def _print_tasks(
     print_table("", ["name", "task", "kind", "status", ">steps", ">attempts", ">escrow", ">paid", ">fees"], rows)
 
 
-def _run_document(run: Journal, tasks: Mapping[bytes, Task]) -> dict[str, Any]:
+def _run_document(run: Journal, tasks: Mapping[bytes, Task], statuses: Mapping[bytes, str]) -> dict[str, Any]:
     """Return a run as JSON. ``tasks`` are from the chain, which is more up to date than the journal."""
     plan_path = BUILT_IN_PLANS.get(run.plan.name, run.plan.name)
     plan_name = "Evaluation" if run.evaluation_digest else plan_path.rpartition(":")[2]
@@ -119,7 +131,7 @@ def _run_document(run: Journal, tasks: Mapping[bytes, Task]) -> dict[str, Any]:
     return {
         "name": run.name,
         "plan": plan_name,
-        "status": _describe_status(run, plan_name, tasks),
+        "status": _describe_status(run, plan_name, statuses),
         "tasks": task_ids,
         "paid": str(paid),
         "fees": str(run.fees),
@@ -127,13 +139,13 @@ def _run_document(run: Journal, tasks: Mapping[bytes, Task]) -> dict[str, Any]:
     }
 
 
-def _describe_status(run: Journal, plan_name: str, tasks: Mapping[bytes, Task]) -> str:
+def _describe_status(run: Journal, plan_name: str, statuses: Mapping[bytes, str]) -> str:
     """Return the status of the tasks in a run's current round, which continue without a process."""
     if run.is_finished:
         return "finished"
     current_entries = run.get_round(len(run.rounds))
-    statuses = {tasks[entry.task].status for entry in current_entries.values() if entry.task in tasks}
-    status = ", ".join(sorted(statuses)) or "not submitted"
+    current = {statuses[entry.task] for entry in current_entries.values() if entry.task in statuses}
+    status = ", ".join(sorted(current)) or "not submitted"
     if plan_name in ("Single", "Evaluation"):
         return status
     return f"stage {len(run.rounds) + 1}: {status}"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Any
 
 from solvent.client import Client, RpcFailed
@@ -23,7 +24,10 @@ REASONS = {
     "witness_forfeited": "lost a bet on a witness",
 }
 """An entry of a task's timeline -> why somebody lost money in its block."""
-MISSED = [FELL_SILENT, MISSED_MOVE, *(duty.missed for duty in DUTIES)]
+VOIDED = "proof refuted"
+"""The chain's reason for a void proof, also if its solver was only silent."""
+NOT_DELIVERED = "did not deliver the model or a demanded checkpoint"
+MISSED = [FELL_SILENT, MISSED_MOVE, NOT_DELIVERED, *(duty.missed for duty in DUTIES)]
 
 
 @dataclass(frozen=True)
@@ -98,15 +102,31 @@ def _find_reason(events: Sequence[dict[str, Any]], block: str, address: str) -> 
             return MISSED_MOVE
         if event["kind"] in REASONS:
             return REASONS[event["kind"]]
+        if reason.startswith(VOIDED):
+            return _find_silence(events, address) or reason
         if reason:
             return next((missed for missed in MISSED if missed in reason), reason)
     return UNKNOWN
 
 
+def _find_silence(events: Sequence[dict[str, Any]], address: str) -> str:
+    """Return what a solver has missed, if that alone has voided its latest proof."""
+    since_proof = list(takewhile(lambda event: event["kind"] != "proof", reversed(events)))
+    reasons = {verdict["reason"] for verdict in _list_lost(since_proof, address)}
+    if reasons:
+        return MISSED_MOVE if reasons == {Reason.SILENCE} else ""
+    return NOT_DELIVERED if any(event["kind"] == "state_withheld" for event in since_proof) else ""
+
+
+def _list_lost(events: Sequence[dict[str, Any]], address: str) -> list[dict[str, Any]]:
+    """Return the verdicts of the disputes that an account has lost."""
+    verdicts = [event["fields"] for event in events if event["kind"] == "dispute_decided"]
+    return [verdict for verdict in verdicts if verdict[Party(verdict["winner"]).opponent] == address]
+
+
 def _is_refuted(events: Sequence[dict[str, Any]], address: str) -> bool:
     """Return whether the last dispute that an account lost was decided by the chain's arithmetic, not by its clock."""
-    verdicts = [event["fields"] for event in events if event["kind"] == "dispute_decided"]
-    lost = [verdict for verdict in verdicts if verdict[Party(verdict["winner"]).opponent] == address]
+    lost = _list_lost(events, address)
     return bool(lost) and lost[-1]["reason"] != Reason.SILENCE
 
 

@@ -33,6 +33,7 @@ from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.solving.publishing import Heartbeats
 from solvent.ml.workers.telemetry.event_log import EventLog
+from solvent.ml.workers.telemetry.fines import NOT_DELIVERED, Fine, read_fines
 from solvent.ml.workers.telemetry.status_file import STATUS_FILE, read_status
 from solvent.ml.workers.verifier import Verifier
 from solvent.node.config import development_genesis
@@ -51,10 +52,11 @@ from tests.scenarios.market import InlineJobs
 from tests.scenarios.tiny import STEPS, program_bytes, tiny_task
 from tests.support.front import Front, in_front_of
 from tests.support.leases import grant_short_leases
-from tests.support.node import running_node
+from tests.support.node import running_node, solvent
 
 ALICE, SOLVER = derive_seed("//Alice"), derive_seed("//Solver")
 OFFER = Offer(1, 1000 * TOKEN)
+SHORT_WEEK = {"disputes": {"clock_blocks": 181}, "blobs": {"answer_blocks": 50}}
 
 
 @dataclass
@@ -114,11 +116,11 @@ class ProxiedSolver:
 
 @pytest.fixture
 def proxied(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ProxiedSolver]:
-    """An indirect parameter overrides parameters of the market."""
+    """An indirect parameter overrides parameters of the network."""
     for module, name in ((caching, "FRESH_SECONDS"), (monitors, "HEALTH_SECONDS"), (monitors, "FINES_SECONDS")):
         monkeypatch.setattr(module, name, 0.0)
     monkeypatch.setattr(monitors, "INDEX_SECONDS", 0.0)
-    genesis = development_genesis() | {"parameters": {"market": getattr(request, "param", {})}}
+    genesis = development_genesis() | {"parameters": getattr(request, "param", {})}
     with (
         running_node(tmp_path / "node", seal_seconds=3600.0, genesis=genesis) as (node, direct),
         in_front_of(direct.url) as front,
@@ -268,7 +270,7 @@ def test_each_obstacle_shows_in_the_log_the_metrics_and_the_status(proxied: Prox
 
 @pytest.mark.extended
 @pytest.mark.parametrize("has_index", [True, False])
-@pytest.mark.parametrize("proxied", [{"acceptance_blocks": 20}], ids=["short deadline"], indirect=True)
+@pytest.mark.parametrize("proxied", [{"market": {"acceptance_blocks": 20}}], ids=["short deadline"], indirect=True)
 def test_a_fine_during_a_restart_is_reported_once_with_its_reason_and_cause(
     proxied: ProxiedSolver, has_index: bool, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -322,7 +324,32 @@ def test_a_fine_for_a_refuted_proof_is_not_blamed_on_a_restart(proxied: ProxiedS
 
 @pytest.mark.extended
 @pytest.mark.thorough
-@pytest.mark.parametrize("proxied", [{"acceptance_blocks": 20}], ids=["short deadline"], indirect=True)
+@pytest.mark.parametrize("proxied", [SHORT_WEEK], ids=["short week"], indirect=True)
+def test_a_solver_that_is_away_for_a_demand_is_not_called_disputed_or_refuted(proxied: ProxiedSolver) -> None:
+    task_id = proxied.assign(1)
+
+    def is_proved() -> bool:
+        proxied.start()
+        proxied.turn()
+        return proxied.status(task_id) in ("proved", "auditing")
+
+    proxied.until(is_proved)
+    assert proxied.direct.submit_and_wait(ALICE, "disputes", disputes.DemandState(task_id, 2, b"")).ok
+    assert proxied.status(task_id) == "disputed"
+    listed = solvent("task", "list", "--url", proxied.direct.url).stdout
+    assert "awaiting" in listed
+    assert "disputed" not in listed
+
+    def list_fines() -> list[Fine]:
+        return read_fines(proxied.direct, proxied.session.address, 0, 1)[0]
+
+    proxied.until(list_fines)
+    assert [(fine.reason, fine.refuted) for fine in list_fines()] == [(NOT_DELIVERED, False)]
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+@pytest.mark.parametrize("proxied", [{"market": {"acceptance_blocks": 20}}], ids=["short deadline"], indirect=True)
 def test_a_fine_is_not_blamed_on_a_restart_before_its_task(proxied: ProxiedSolver) -> None:
     proxied.monitor.look_for_fines()
     proxied.monitor.look()
@@ -424,7 +451,7 @@ def test_a_renewal_and_a_return_do_not_wait_behind_calls_that_find_no_block_spac
 
 @pytest.mark.extended
 @pytest.mark.thorough
-@pytest.mark.parametrize("proxied", [{"verdict_blocks": 20}], indirect=True)
+@pytest.mark.parametrize("proxied", [{"market": {"verdict_blocks": 20}}], indirect=True)
 def test_a_solver_that_was_replaced_while_it_was_off_reports_why(
     proxied: ProxiedSolver, monkeypatch: pytest.MonkeyPatch
 ) -> None:

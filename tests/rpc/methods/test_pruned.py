@@ -88,7 +88,7 @@ def test_commands_do_not_take_the_escrow_of_a_pruned_task_for_its_cost(
     pruned = market.chain.read(tasks.TASKS, name)
     assert 0 < int(cost) < pruned.estimate.escrow
     assert task_document(name, pruned)["cost"] is None
-    _print_tasks({name: pruned}, {}, {name: 1}, {name: 1})
+    _print_tasks({name: pruned}, {name: pruned.status}, {}, {name: 1}, {name: 1})
     assert "unknown" in capsys.readouterr().out
     entries = [SimpleNamespace(task=name, paid=int(cost))]
     run: Any = SimpleNamespace(
@@ -100,7 +100,7 @@ def test_commands_do_not_take_the_escrow_of_a_pruned_task_for_its_cost(
         fees=0,
         limit=0,
     )
-    assert _run_document(run, {name: pruned})["paid"] == cost
+    assert _run_document(run, {name: pruned}, {name: pruned.status})["paid"] == cost
 
 
 def show_disputes(market: Market, view: View, task: str) -> str:
