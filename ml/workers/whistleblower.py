@@ -23,7 +23,7 @@ from solvent.ml.workers.audit.commit_reveal import (
 )
 from solvent.ml.workers.audit.jackpot_bets import Bettor
 from solvent.ml.workers.audit.result_cache import ResultCache, finished_note, proof_note
-from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateForged, StateMissing, is_owed_by_verifiers
+from solvent.ml.workers.audit.withheld_checkpoints import Demander, StateForged, StateMissing
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.duties import Action, Duty, list_profile_checks, list_recheck_actions, list_recheck_duties
 from solvent.ml.workers.expected_reward import History, Records, estimate_income
@@ -33,7 +33,7 @@ from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
 from solvent.ml.workers.registration import report_end
 from solvent.ml.workers.service.agenda import Attempts, do_unless, plan_jobs, start_jobs
 from solvent.ml.workers.service.jobs import ThreadedJobs, Work
-from solvent.ml.workers.service.session import HasLeft, Session, read_options
+from solvent.ml.workers.service.session import HasLeft, Session, is_owed_by_verifiers, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
 from solvent.ml.workers.tolerant.challenges import check_reports
 from solvent.ml.workers.tolerant.profiling import is_profile_in_window, question_profile

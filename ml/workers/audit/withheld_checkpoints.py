@@ -40,7 +40,7 @@ from solvent.ml.workers.inputs.hosted_data import is_private_file
 from solvent.ml.workers.inputs.private_tasks import blobs_of, find_keys
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.service.agenda import do_all
-from solvent.ml.workers.service.session import CallFailed, Session, read_options
+from solvent.ml.workers.service.session import CallFailed, Session, is_owed_by_verifiers
 from solvent.proven import require_proven
 from solvent.runtime.commitments import chunk_count, state_tree, tensor_bytes
 from solvent.runtime.crypto import public_key
@@ -51,7 +51,6 @@ from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.proofs.storage import WINDOW
 from solvent.runtime.pallets.tasks import Task, TaskSpec, first_segment
 from solvent.runtime.pallets.tasks.pricing import NETWORK_BANDWIDTH
-from solvent.runtime.pallets.tasks.required_version import are_kept_by_verifiers
 
 AGAIN_SECONDS = 1.0
 """The pause between two attempts to fetch a state."""
@@ -287,11 +286,6 @@ def _unseal(
         raise StateForged(key.segment, str(error), shown) from None
 
 
-def is_owed_by_verifiers(session: Session, task_id: bytes) -> bool:
-    """Return whether a task's states are demanded of its verifiers, not of its solver."""
-    return are_kept_by_verifiers(read_options(session, task_id), session.chain.read(tasks.NEEDS, task_id) or 0)
-
-
 @dataclass
 class Demander:
     """Demands states for an account. Mutable: it remembers since when each is missing, and whom it has challenged."""
@@ -450,7 +444,7 @@ def deliver(
     """Place the states of a task that this worker owes, and return whether there was one. ``shared`` gets the blobs.
 
     Holders fetch one state at a time across all the worker's tasks, or all might arrive too late. Only a demand that
-    must be answered soon never waits, and none waits for a state that is still to be restored.
+    must be answered soon never waits, and none waits for a state that is stuck, or still to be restored.
 
     :param uploads: placement -> the node that this process gave its blobs; it is updated. With it, an answered state is
         uploaded again after a restart or failover, since its committee may not have fetched it yet.
@@ -492,7 +486,7 @@ def _list_due_answers(session: Session, demands: dict[disputes.DemandKey, disput
     if not unanswered:
         return []
     unanswered.sort(key=lambda key: (demands[key].deadline, key.segment))
-    are_holders_busy = len(unanswered) < len(demands)
+    are_holders_busy = any(_is_being_fetched(session, demand) for demand in demands.values() if demand.answered)
     soon = session.clock() + session.chain.read(system.PARAMETERS).blobs.answer_blocks
     due = []
     for key in unanswered:
@@ -500,6 +494,12 @@ def _list_due_answers(session: Session, demands: dict[disputes.DemandKey, disput
             due.append(key)
         are_holders_busy = are_holders_busy or _is_on_disk(session, key)
     return due
+
+
+def _is_being_fetched(session: Session, demand: disputes.Demand) -> bool:
+    """Return whether an answered state is in the time of its first committees. Later ones can be asked for days."""
+    placement: blobs.Placement | None = session.chain.read(blobs.PLACEMENTS, demand.placement)
+    return placement is not None and placement.committees <= blobs.COMMITTEES
 
 
 def _is_on_disk(session: Session, key: disputes.DemandKey) -> bool:

@@ -43,6 +43,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import disputes, profiles, system, tasks, workers
 from solvent.runtime.pallets.proofs import Proof
+from solvent.runtime.pallets.tasks.required_version import are_kept_by_verifiers
 
 POLL_SECONDS = 0.2
 IDLE_POLLS = 10
@@ -282,6 +283,11 @@ class Session:
                     self.metrics.pending_calls.append(pending)
             except ExtrinsicExpired:
                 continue
+
+
+def is_owed_by_verifiers(session: Session, task_id: bytes) -> bool:
+    """Return whether a task's states are demanded of its verifiers, not of its solver."""
+    return are_kept_by_verifiers(read_options(session, task_id), session.chain.read(tasks.NEEDS, task_id) or 0)
 
 
 def read_options(session: Session, task_id: bytes) -> tasks.Options:

@@ -30,7 +30,7 @@ from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of, find
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.resources.limits import BLOBS
 from solvent.ml.workers.service.agenda import do_first
-from solvent.ml.workers.service.session import Session, read_options
+from solvent.ml.workers.service.session import Session, is_owed_by_verifiers
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import proofs, system, tasks
@@ -74,7 +74,7 @@ class LazyUploader:
         """Return whether a task's states stay on this disk until they are requested.
 
         They do not if nobody could demand them, unless the chain has one author: an offline solver would cost its
-        verifiers their fee. The verifier of a full audit computes them itself.
+        verifiers their fee. They always do if its verifiers compute them, and owe them to others.
         """
         parameters = self._session.chain.read(system.PARAMETERS)
         absent = {tensor.name for tensor in task_inputs.left_out}
@@ -82,8 +82,7 @@ class LazyUploader:
         size *= len(checkpoint_steps(task_inputs.spec))
         is_small = size <= min(self.at_once, AT_ONCE_SHARE * self._quota)
         can_be_requested = parameters.blobs.receipts or parameters.block.instant_finality
-        is_audited_fully = read_options(self._session, task_inputs.task).full_audit
-        return bool(can_be_requested or is_audited_fully) and not is_small
+        return bool(can_be_requested or is_owed_by_verifiers(self._session, task_inputs.task)) and not is_small
 
     def upload_requested(self, task_ids: Collection[bytes]) -> None:
         """Start uploading the states that the node was asked for, of these tasks with registered proofs."""
