@@ -142,6 +142,7 @@ test-finetuning-slow: $(DEV) $(FINETUNING)  ## Run the long tests of those libra
 OLDEST_LIBRARIES := transformers==5.5 peft==0.18.1 trl==1.0 accelerate==1.13 'kernels<0.13'
 NEWEST_LIBRARIES := --upgrade 'transformers<6' 'peft<1' 'trl<2' 'accelerate<2'
 GUARD_TESTS := $(patsubst %,tests/finetuning/test_%.py,replaced_names guard decisions gradient_hooks hooks late_changes resuming trainers)
+GUARD_TESTS += tests/finetuning/train/test_interruptions.py::test_the_librarys_checkpoint_resumes_as_it_does_there_and_so_do_the_later_ones
 RECIPE_TESTS := $(patsubst %,'tests/finetuning/test_examples.py::test_a_script_ends_within_noise_of_pytorch[%]',text_classification sft dpo)
 # Only these libraries are installed in build/$@. PyTorch and all else is that of .venv, which a .pth file appends to the path.
 # pytest would find the plugin of .venv's huggingface_hub, which an older one lacks.

@@ -42,7 +42,7 @@ from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.stages import write as write_stage
 from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.engine import pay_once
-from solvent.ml.submitter.errors import InvalidRequest, NoResult
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.task_files import fetch_bundle, kept_bundle
 from solvent.ml.submitter.train_call import unsaved_changes
 from solvent.ml.training.saved_models.companions import read_companions
@@ -380,16 +380,6 @@ def test_a_call_without_callbacks_repeats_the_trial_load_only_if_it_trains_what_
     rows = [{"pixel_values": torch.randn(3, 8, 8), "labels": row % 2} for row in range(8)]
     train(notebook, Trainer(model, transformers.TrainingArguments(**ARGUMENTS), train_dataset=rows))
     assert (read_unsaved_changes(capsys), repeat.call_count) == ("code or settings that are not saved", 1)
-
-
-def test_weights_that_a_callback_changed_are_not_certified(notebook: Notebook) -> None:
-    class Rounding(transformers.TrainerCallback):
-        def on_train_end(self, *_: Any, model: Any, **__: Any) -> None:
-            tiny.as_pretrained(model)
-
-    with pytest.raises(NoResult, match="no settled task has the weights that it ends with"):
-        train(notebook, build_classifier(Rounding()), certify="model")
-    assert not Path("model").exists()
 
 
 def test_lightning_writes_the_folder(notebook: Notebook) -> None:

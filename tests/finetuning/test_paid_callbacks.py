@@ -36,30 +36,12 @@ from solvent.runtime.pallets import proofs, tasks, workers
 from tests.finetuning import tiny
 from tests.finetuning.callback_trainers import UPDATES_PER_EPOCH, Classifier, Run, build, build_lightning, make_callback
 from tests.finetuning.changing import train_guarded, train_in_library
-from tests.finetuning.trainers_in_parts import QUIET, Lit, Net, X, Y, assert_alike, make
+from tests.finetuning.trainers_in_parts import QUIET, Lit, Net, Reader, X, Y, assert_alike, make
 from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.support.notebook import Notebook
-from tests.support.printed import join_lines
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
 EVERY_THREE: dict[str, Any] = {"save_strategy": "steps", "save_steps": 3}
-
-
-class Reader(TrainerCallback):  # type: ignore[misc]
-    """Copies weights and optimizer state, before and after the optimizer's step of some ``updates``."""
-
-    def __init__(self, updates: Any = range(7)) -> None:
-        self.updates = updates
-        self.seen: dict[str, Any] = {}
-
-    def on_pre_optimizer_step(self, _: Any, state: Any, *__: Any, model: Any, **___: Any) -> None:
-        if state.global_step in self.updates:
-            self.seen[f"before {state.global_step + 1}"] = copy.deepcopy(model.state_dict())
-
-    def on_step_end(self, _: Any, state: Any, *__: Any, model: Any, optimizer: Any, **___: Any) -> None:
-        if state.global_step in self.updates:
-            moments = copy.deepcopy(optimizer.state_dict()["state"])  # first, so that a moment is the first use
-            self.seen[f"after {state.global_step}"] = (moments, copy.deepcopy(model.state_dict()))
 
 
 def add_dropout(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,22 +54,6 @@ def add_dropout(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 # -- Reading ----------------------------------------------------------------------------------------------------------
-
-
-def test_a_callback_gets_the_librarys_weights_and_moments_in_every_update(
-    notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    plain = make(tmp_path / "plain", expected := Reader(), **EVERY_THREE)
-    plain.train()
-    trainer = make(tmp_path / "ours", reader := Reader(), **EVERY_THREE)
-    solvent.train(trainer, certify=tmp_path / "model", **notebook.terms)
-    assert len(expected.seen) == 12
-    torch.testing.assert_close(reader.seen, expected.seen, rtol=1e-3, atol=1e-5)
-    assert_alike(trainer, plain)
-    saved = load_file(tmp_path / "model" / "model.safetensors")
-    torch.testing.assert_close(saved, dict(trainer.model.state_dict()), rtol=0, atol=0)
-    (line,) = (line for line in join_lines(capsys.readouterr().out).splitlines() if "in the middle of a task" in line)
-    assert re.match(r"Reader\.on_pre_optimizer_step .* repeats all 6 updates locally.* save_steps=N", line)
 
 
 @pytest.mark.thorough(except_cases=["cut"])

@@ -11,7 +11,6 @@ from unittest import mock
 import lightning
 import pytest
 import torch
-import transformers
 from click.testing import CliRunner
 from datasets import Dataset
 from safetensors.torch import load_file
@@ -32,9 +31,11 @@ from solvent.ml.submitter.train_call.trainers import trainer_adapter
 from solvent.runtime.pallets import proofs, tasks, workers
 from tests.finetuning import tiny
 from tests.finetuning.trainers_in_parts import (
+    CONTRARY_ROWS,
     EVERY_TWO,
     QUIET,
     Lit,
+    Net,
     Reporter,
     X,
     Y,
@@ -96,8 +97,7 @@ def test_a_refusal_says_whether_a_part_is_paid(notebook: Notebook, tmp_path: Pat
 def test_a_resumed_call_names_a_best_part_from_before_its_checkpoint(
     notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    contrary = [{"x": x, "labels": y} for x, y in zip(X, X[:, :3].argmin(1), strict=True)]
-    options = EVERY_TWO | {"held_out": contrary, "load_best_model_at_end": True}
+    options = EVERY_TWO | {"held_out": CONTRARY_ROWS, "load_best_model_at_end": True}
     solvent.train(make(tmp_path, **options), **notebook.terms)
     capsys.readouterr()
 
@@ -106,22 +106,14 @@ def test_a_resumed_call_names_a_best_part_from_before_its_checkpoint(
     assert "The model is the best part's: `solvent task result` fetches it as 'Net.1'" in capsys.readouterr().out
 
 
-def test_early_stopping_pays_for_no_further_part_and_loads_the_best(
-    notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+def test_the_name_of_a_run_that_stopped_early_gives_its_best_part(
+    notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def build(who: str, patience: int) -> Any:
-        contrary = [{"x": x, "labels": y} for x, y in zip(X, X[:, :3].argmin(1), strict=True)]
         stopping = EarlyStoppingCallback(patience)
-        return make(tmp_path / who, stopping, held_out=contrary, load_best_model_at_end=True, **EVERY_TWO)
+        return make(tmp_path / who, stopping, held_out=CONTRARY_ROWS, load_best_model_at_end=True, **EVERY_TWO)
 
-    (plain := build("plain", 1)).train()
-    solvent.train(trainer := build("ours", 1), **notebook.terms)
-    assert_alike(trainer, plain)
-    assert (trainer.state.global_step, len(notebook.tasks)) == (4, 2)
-    assert (
-        "after 2 of 3 parts.\nThe model is the best part's: `solvent task result` fetches it as 'Net.1'"
-        in capsys.readouterr().out
-    )
+    solvent.train(trainer := build("ours", 1), compare=False, **notebook.terms)
     assert [run.is_finished for run in list_runs().values()] == [True]
     best, last = notebook.tasks
     assert [find_task("Net", notebook.client, for_weights) for for_weights in (True, False)] == [best, last]
@@ -133,30 +125,20 @@ def test_early_stopping_pays_for_no_further_part_and_loads_the_best(
     assert fetched.exit_code == 0, fetched.output
     torch.testing.assert_close(load_file(tmp_path / "out"), dict(trainer.model.state_dict()), rtol=0, atol=0)
 
-    solvent.train(build("patient", 2), **notebook.terms)
+    solvent.train(build("patient", 2), compare=False, **notebook.terms)
     assert len(notebook.tasks) == 3
     assert find_task("Net", notebook.client, for_weights=True) == best
 
 
-def test_the_limit_covers_all_parts_and_an_interrupted_call_pays_once(
-    notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    plain, trainer = make(tmp_path / "plain", **EVERY_TWO), make(tmp_path / "ours", Reporter(interrupts=3), **EVERY_TWO)
-    for one in (plain, trainer):  # a schedule of the user's own, which the trainer does not create again
-        one.lr_scheduler = torch.optim.lr_scheduler.ExponentialLR(one.create_optimizer(), 0.8)
-    transformers.set_seed(plain.args.seed)
-    plain.train()
+def test_the_limit_covers_all_parts(notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    trainer = make(tmp_path, Reporter(), **EVERY_TWO)
     with pytest.raises(InvalidRequest, match="`batch_size` is for a plain model"):
         solvent.train(trainer, batch_size=2, **notebook.terms)
     with pytest.raises(BudgetExceeded, match=r"^it may cost .* more than `budget` 0.001 SOLV"):
         solvent.train(trainer, **notebook.terms | {"budget": 0.001})
     assert "agree" not in capsys.readouterr().out
-    with pytest.raises(KeyboardInterrupt):
-        solvent.train(trainer, **notebook.terms)
-    assert len(notebook.tasks) == 2
-    solvent.train(trainer, **notebook.terms)
-    assert len(notebook.tasks) == 3
-    assert_alike(trainer, plain, ("eval_loss", "learning_rate"))
+    assert not notebook.tasks
+    torch.testing.assert_close(trainer.model.state_dict(), Net().state_dict(), rtol=0, atol=0)
 
 
 @pytest.mark.thorough

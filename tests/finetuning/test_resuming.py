@@ -31,21 +31,18 @@ from solvent.ml.submitter.train_call.user_objects import digest_weights
 from solvent.ml.training import compiler_version
 from tests.finetuning import tiny
 from tests.finetuning.trainers_in_parts import (
-    EVERY_TWO,
+    THREE_AN_EPOCH,
     Data,
     Lit,
     Net,
     Reporter,
-    assert_alike,
     build_lightning,
     make,
+    read_result,
 )
 from tests.support.notebook import Notebook
-from tests.support.seeds import start_unseeded
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings", "elsewhere")]
-THREE_AN_EPOCH: dict[str, Any] = {"per_device_train_batch_size": 3, "max_steps": -1, "num_train_epochs": 2} | EVERY_TWO
-"""Checkpoints 2 and 4 are in the middle of an epoch, and 6 is the end."""
 SMALL: dict[str, Any] = {
     "use_cpu": True,
     "per_device_train_batch_size": 4,
@@ -56,56 +53,24 @@ SMALL: dict[str, Any] = {
 }
 
 
-def test_a_local_checkpoint_resumes_as_it_does_locally_and_so_does_the_interrupted_run_from_it(
+def test_a_refusal_of_the_price_leaves_the_model_without_the_checkpoints_weights(
     notebook: Notebook, tmp_path: Path
 ) -> None:
-    make(tmp_path / "first", weight_decay=0.5, **THREE_AN_EPOCH).train()
-    shutil.copytree(tmp_path / "first" / "checkpoint-2", tmp_path / "ours" / "checkpoint-2")
-    plain = make(tmp_path / "plain", **THREE_AN_EPOCH)  # the checkpoint's weight decay overrides the script's
-    expected = plain.train(resume_from_checkpoint=str(tmp_path / "first" / "checkpoint-2"))
-
-    def build(*callbacks: Any) -> Any:
-        return make(tmp_path / "ours", *callbacks, save_total_limit=1, **THREE_AN_EPOCH)
-
-    trainer = build(Reporter(interrupts=5))
+    make(tmp_path, **THREE_AN_EPOCH | {"max_steps": 2}).train()
+    trainer = make(tmp_path, **THREE_AN_EPOCH)
     with pytest.raises(BudgetExceeded):
         solvent.train(trainer, resume_from_checkpoint=True, **notebook.terms | {"budget": 1e-9})
     torch.testing.assert_close(trainer.model.state_dict(), Net().state_dict(), rtol=0, atol=0)
-    with pytest.raises(KeyboardInterrupt):
-        solvent.train(trainer, resume_from_checkpoint=True, **notebook.terms)
-    assert [path.name for path in (tmp_path / "ours").glob("checkpoint-*")] == ["checkpoint-4"]
-    assert len(notebook.tasks) == 2
-
-    trainer = build(reporter := Reporter())
-    output = solvent.train(trainer, resume_from_checkpoint=True, ignore_keys_for_eval=["logits"], **notebook.terms)
-    assert (output.global_step, len(reporter.losses)) == (expected.global_step, 2)
-    assert_alike(trainer, plain)
-
-    finished = build()
-    assert solvent.train(finished, True, **notebook.terms).global_step == 6
-    assert_alike(finished, plain)
-    assert (len(notebook.tasks), len(list_runs())) == (2, 1)
 
 
 @pytest.mark.thorough
-def test_the_checkpoint_of_an_interrupted_call_continues_its_run_unless_the_script_changed(
-    notebook: Notebook, tmp_path: Path
-) -> None:
-    options = THREE_AN_EPOCH | {"load_best_model_at_end": True}
-    (plain := make(tmp_path / "plain", **options)).train()
-    trainer = make(tmp_path / "ours", Reporter(interrupts=3), **options)
+def test_a_changed_script_does_not_continue_the_run_of_its_checkpoint(notebook: Notebook, tmp_path: Path) -> None:
+    terms = notebook.terms | {"compare": False}
     with pytest.raises(KeyboardInterrupt):
-        solvent.train(trainer, resume_from_checkpoint=None, name="net", **notebook.terms)
-    assert len(notebook.tasks) == 2
-
-    checkpoint = tmp_path / "ours" / "checkpoint-2"
-    changed = make(tmp_path / "changed", max_grad_norm=0.1, **options)
+        solvent.train(make(tmp_path, Reporter(interrupts=3), **THREE_AN_EPOCH), **terms)
+    changed = make(tmp_path / "changed", max_grad_norm=0.1, **THREE_AN_EPOCH)
     with pytest.raises(BudgetExceeded, match="train for fewer updates"):  # only a new run is priced
-        solvent.train(changed, resume_from_checkpoint=checkpoint, **notebook.terms | {"budget": 1e-9})
-
-    solvent.train(trainer, resume_from_checkpoint=checkpoint, name="net", **notebook.terms)
-    assert_alike(trainer, plain)
-    assert (len(notebook.tasks), len(list_runs())) == (3, 1)
+        solvent.train(changed, resume_from_checkpoint=tmp_path / "checkpoint-2", **terms | {"budget": 1e-9})
 
 
 def test_a_checkpoint_with_the_digests_that_0_4_0_stored_continues_its_run_once_confirmed(
@@ -132,12 +97,6 @@ def test_a_checkpoint_with_the_digests_that_0_4_0_stored_continues_its_run_once_
     assert (len(notebook.tasks), len(list_runs())) == (3, 1)
 
 
-def read_result(trainer: Any) -> Any:
-    optimizer = trainer.optimizers[0]
-    weights = trainer.lightning_module.state_dict()
-    return weights, optimizer.state_dict()["state"], optimizer.param_groups[0]["lr"], trainer.global_step
-
-
 def test_lightning_resumes_the_last_checkpoint_as_it_does_locally(notebook: Notebook, tmp_path: Path) -> None:
     build_lightning(tmp_path / "plain", 1).fit(Lit(), Data(shuffle=False))
     shutil.copytree(tmp_path / "plain", tmp_path / "ours")
@@ -146,26 +105,6 @@ def test_lightning_resumes_the_last_checkpoint_as_it_does_locally(notebook: Note
     solvent.train(trainer, model=Lit(), datamodule=Data(shuffle=False), ckpt_path="last", **notebook.terms)
     torch.testing.assert_close(read_result(trainer), read_result(plain), rtol=1e-3, atol=1e-5)
     assert [spec.steps for spec in notebook.tasks.values()] == [2]
-
-
-@pytest.mark.thorough
-def test_lightning_continues_an_interrupted_run_although_it_would_shuffle_differently(
-    notebook: Notebook, tmp_path: Path
-) -> None:
-    class Interrupter(lightning.Callback):
-        def on_validation_end(self, trainer: Any, _: Any) -> None:
-            if trainer.current_epoch == 1:
-                raise ZeroDivisionError
-
-    with pytest.raises(ZeroDivisionError):
-        solvent.train(build_lightning(tmp_path / "ours", 2, Interrupter()), Lit(), Data(shuffle=True), **notebook.terms)
-    start_unseeded(12345)  # another process
-    resumed = build_lightning(tmp_path / "ours", 2)
-    solvent.train(resumed, Lit(), Data(shuffle=True), ckpt_path="last", weights_only=True, **notebook.terms)
-    repeated = build_lightning(tmp_path / "repeated", 2)
-    solvent.train(repeated, Lit(), Data(shuffle=True), **notebook.terms)
-    torch.testing.assert_close(read_result(resumed), read_result(repeated), rtol=0, atol=0)
-    assert (len(notebook.tasks), len(list_runs())) == (2, 1)
 
 
 def test_lightning_saves_no_checkpoint_with_the_weights_of_a_later_update(tmp_path: Path) -> None:

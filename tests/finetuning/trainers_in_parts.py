@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from pathlib import Path
 from typing import Any
 
@@ -18,8 +19,12 @@ from tests.support.restarts import restart_process
 X = torch.sin(torch.arange(96.0) ** 2).reshape(16, 6)
 Y = X[:, :3].argmax(1)
 ROWS = [{"x": x, "labels": y} for x, y in zip(X, Y, strict=True)]
+CONTRARY_ROWS = [{"x": x, "labels": y} for x, y in zip(X, X[:, :3].argmin(1), strict=True)]
+"""Their loss rises with training."""
 QUIET: dict[str, Any] = {"use_cpu": True, "disable_tqdm": True, "report_to": "none", "logging_steps": 1}
 EVERY_TWO: dict[str, Any] = {"eval_strategy": "steps", "eval_steps": 2, "save_strategy": "steps", "save_steps": 2}
+THREE_AN_EPOCH: dict[str, Any] = {"per_device_train_batch_size": 3, "max_steps": -1, "num_train_epochs": 2} | EVERY_TWO
+"""Checkpoints 2 and 4 are in the middle of an epoch, and 6 is the end."""
 
 
 class Net(nn.Module):
@@ -44,6 +49,23 @@ class Reporter(TrainerCallback):  # type: ignore[misc]
         if state.global_step == self.interrupts:
             self.interrupts = 0
             raise KeyboardInterrupt
+
+
+class Reader(TrainerCallback):  # type: ignore[misc]
+    """Copies weights and optimizer state, before and after the optimizer's step of some ``updates``."""
+
+    def __init__(self, updates: Any = range(7)) -> None:
+        self.updates = updates
+        self.seen: dict[str, Any] = {}
+
+    def on_pre_optimizer_step(self, _: Any, state: Any, *__: Any, model: Any, **___: Any) -> None:
+        if state.global_step in self.updates:
+            self.seen[f"before {state.global_step + 1}"] = copy.deepcopy(model.state_dict())
+
+    def on_step_end(self, _: Any, state: Any, *__: Any, model: Any, optimizer: Any, **___: Any) -> None:
+        if state.global_step in self.updates:
+            moments = copy.deepcopy(optimizer.state_dict()["state"])  # first, so that a moment is the first use
+            self.seen[f"after {state.global_step}"] = (moments, copy.deepcopy(model.state_dict()))
 
 
 def make(folder: Path, *callbacks: Any, held_out: Any = ROWS, **more: Any) -> Any:
@@ -108,3 +130,10 @@ class Data(lightning.LightningDataModule):
 def build_lightning(folder: Path, epochs: int, *callbacks: Any) -> Any:
     saving = ModelCheckpoint(folder, save_last=True, save_top_k=-1)
     return lightning.Trainer(max_epochs=epochs, logger=False, enable_progress_bar=False, callbacks=[saving, *callbacks])
+
+
+def read_result(trainer: Any) -> Any:
+    """Return the weights, the optimizer's state, the learning rate and the step of a trainer of Lightning."""
+    optimizer = trainer.optimizers[0]
+    weights = trainer.lightning_module.state_dict()
+    return weights, optimizer.state_dict()["state"], optimizer.param_groups[0]["lr"], trainer.global_step
