@@ -435,7 +435,7 @@ class Run:
         if interim.refuted is not None:
             roll_back(context, interim.refuted.round)
             self._collector.restart_clock()
-            yield TaskReplaced(interim.refuted.name, "has a refuted proof")
+            yield TaskReplaced(interim.refuted.name, "has lost its proof")
         return interim
 
     def _has_node_space(self, interim: InterimProofs) -> bool:

@@ -282,7 +282,7 @@ def test_refuted_weights_are_no_result_of_any_task_once_all_have_settled(noteboo
     trainer.model.load_state_dict(load_file(tmp_path / "refuted-checkpoint-4" / "model.safetensors"))
     assert Origin.of(notebook.client, trainer.model).tasks == ()
     first, second = notebook.tasks
-    with pytest.raises(NoResult, match=f"a proof of task {first.hex()} that was refuted"):
+    with pytest.raises(NoResult, match=f"a proof of task {first.hex()} that is void"):
         fetch_trained(notebook.client, second, None)
 
 

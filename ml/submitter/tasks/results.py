@@ -377,7 +377,7 @@ def _require_settled_origins(client: Reader, task_id: bytes) -> None:
             if base is not None and base.status not in tasks.OVER:
                 raise NoResult(f"{subject}, which is {base.status}; there is a model once that proof has settled")
             if base is None or base.status != SETTLED or base.final_root != origin.end:
-                raise NoResult(f"{subject} that was refuted, so its model is false: resume its run")
+                raise NoResult(f"{subject} that is void, so its model may be false: resume its run")
             if origin.base not in lineage:
                 lineage.append(origin.base)
 

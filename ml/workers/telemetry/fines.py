@@ -12,6 +12,7 @@ from solvent.client import Client, RpcFailed
 from solvent.following import timeline
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Reason
+from solvent.runtime.pallets.proofs import verdicts
 from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, DUTIES, MISSED_MOVE
 from solvent.runtime.pallets.workers.presence import FELL_SILENT
 
@@ -24,8 +25,8 @@ REASONS = {
     "witness_forfeited": "lost a bet on a witness",
 }
 """An entry of a task's timeline -> why somebody lost money in its block."""
-VOIDED = "proof refuted"
-"""The chain's reason for a void proof, also if its solver was only silent."""
+VOIDED = (verdicts.REFUTED, verdicts.NOT_DEFENDED, verdicts.NOT_DELIVERED)
+"""The chain's reasons for a void proof. Runtime version 7 gives the first also if the solver was only silent."""
 NOT_DELIVERED = "did not deliver the model or a demanded checkpoint"
 MISSED = [FELL_SILENT, MISSED_MOVE, NOT_DELIVERED, *(duty.missed for duty in DUTIES)]
 
@@ -120,8 +121,8 @@ def _find_silence(events: Sequence[dict[str, Any]], address: str) -> str:
 
 def _list_lost(events: Sequence[dict[str, Any]], address: str) -> list[dict[str, Any]]:
     """Return the verdicts of the disputes that an account has lost."""
-    verdicts = [event["fields"] for event in events if event["kind"] == "dispute_decided"]
-    return [verdict for verdict in verdicts if verdict[Party(verdict["winner"]).opponent] == address]
+    decided = [event["fields"] for event in events if event["kind"] == "dispute_decided"]
+    return [verdict for verdict in decided if verdict[Party(verdict["winner"]).opponent] == address]
 
 
 def _is_refuted(events: Sequence[dict[str, Any]], address: str) -> bool:

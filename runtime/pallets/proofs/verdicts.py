@@ -62,6 +62,11 @@ from solvent.runtime.pallets.workers import presence
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
+REFUTED = "proof refuted"
+NOT_DEFENDED = "proof not defended"
+NOT_DELIVERED = "model not delivered"
+"""With the two above, why an attempt has ended with a void proof. Only the first says that the proof was wrong."""
+
 
 def conclude(ctx: Context, name: bytes, board: Board) -> None:
     """Take the next step for a board without open disputes: the first of these that applies.
@@ -184,19 +189,22 @@ def _end_attempt(ctx: Context, task_id: bytes, task: Task, board: Board, challen
     A solver that was only away when its model was due has used the attempt, but may be drawn again.
     """
     key = LossKey(task=task_id, attempt=board.attempt, loser=task.solver)
-    is_only_late = tasks.is_model_withheld(ctx.state, task_id) and LOSSES.get(ctx.state, key) == EMPTY_LOSS
+    loss = LOSSES.get(ctx.state, key)
+    is_only_late = tasks.is_model_withheld(ctx.state, task_id) and loss == EMPTY_LOSS
+    is_undefended = loss is not None and is_forfeit(loss)
+    reason = NOT_DELIVERED if is_only_late else NOT_DEFENDED if is_undefended else REFUTED
     is_away = is_only_late and presence.is_absent(ctx.state, task.solver, workers.SOLVER)
     close(ctx, task_id, board, VOID)
     reviewers = [*(audit.verifier for audit in board.audits), *challengers]
     new_reviewers = [account for account in dict.fromkeys(reviewers) if account not in task.reviewers]
     task = replace(task, reviewers=(*task.reviewers, *new_reviewers))
     if is_unstaked(ctx.state, task_id):  # the escrow no longer covers an attempt
-        tasks.fail(ctx, task, "proof refuted after the solver's stake was unlocked")
+        tasks.fail(ctx, task, f"{reason} after the solver's stake was unlocked")
     elif is_away and task.attempt < workers.parameters(ctx.state).maximum_attempts:
         LOSSES.delete(ctx.state, key)  # `prune_proof` finds only those of excluded solvers
-        tasks.pass_over(ctx, task, task.solver, tasks.enter_pool, "model not delivered", accepted=True)
+        tasks.pass_over(ctx, task, task.solver, tasks.enter_pool, reason, accepted=True)
     else:
-        tasks.drop_solver(ctx, task, "proof refuted")
+        tasks.drop_solver(ctx, task, reason)
 
 
 def prune_proof(state: State, name: bytes, task: Task) -> None:

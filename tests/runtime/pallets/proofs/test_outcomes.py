@@ -268,6 +268,14 @@ def test_what_everybody_earns_does_not_depend_on_which_dispute_ends_first() -> N
     assert earned == {(share, share, 0)}
 
 
+def test_a_proof_that_is_lost_by_silence_is_not_called_refuted() -> None:
+    market = Market(solvers=2, verifiers=3, maximum_attempts=1).to_window()
+    open_dispute(market, ANNA, 4)
+    market.submit("//Alice", referee.Win(market.task, 4, account(ANNA), by_silence=True))
+    market.skip(1)
+    assert [event.reason for event in market.events(tasks.Failed)] == ["proof not defended"]
+
+
 def test_the_last_attempt_refuted_fails_the_task_with_its_whole_escrow() -> None:
     market = Market(solvers=2, verifiers=3, maximum_attempts=1).to_window()
     before, escrow = market.owned(SUBMITTER), market.record.escrow
