@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, cast
 
 from solvent.client import Client
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, build_state
-from solvent.ml.submitter.tasks.settled_audits import ALWAYS_AUDITED_SINCE
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import blobs, system, tasks, workers
@@ -28,6 +27,8 @@ from solvent.runtime.releases.quotes import pool_as_of
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
+ALWAYS_AUDITED_SINCE = 8
+"""The first runtime version that settles no task before its audit is complete."""
 
 
 def compute_catch_chance(bonds: Sequence[int], stake: int, bad_stake: int, draws: int, smallest: int) -> int:

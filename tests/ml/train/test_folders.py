@@ -48,7 +48,7 @@ def train_pretrained(backend: Backend, **keywords: Any) -> nn.Module:
 def test_an_unusable_folder_is_refused_before_training(backend: Backend, tmp_path: Path, steps_run: list[int]) -> None:
     taken = tmp_path / "taken"
     train(backend, *build(), certify=taken)
-    for path in ("file", "project/README.md", "base/model.safetensors", "damaged/certificate.json"):
+    for path in ("file", Path("project", "README.md"), "base/model.safetensors", "damaged/certificate.json"):
         (tmp_path / path).parent.mkdir(exist_ok=True)
         (tmp_path / path).write_text("mine")
     before = read_files(taken)
