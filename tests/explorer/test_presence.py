@@ -32,7 +32,7 @@ def test_a_task_says_what_becomes_of_its_silent_worker(
     recorded.answers["tasks_get"] = StateNode(market).call("tasks_get", f"0x{market.task_id.hex()}")
     window.resize(PHONE)
     window.open("task/0x00")
-    window.wait_for("has been absent since block", words)
+    window.wait_for("is absent (last seen: block", words)
     assert window.overflow() <= 0
     assert window.errors(NO_SOCKET) == []
 
@@ -43,7 +43,7 @@ def test_on_runtime_7_a_task_shows_its_absent_verifier_and_no_model(recorded: Re
     silence_worker(market, "verifier")
     recorded.answers["tasks_get"] = StateNode(market).call("tasks_get", f"0x{market.task_id.hex()}")
     window.open("task/0x00")
-    window.wait_for("has been absent since block", "0 of 1 passed")
+    window.wait_for("is absent (last seen: block", "0 of 1 passed")
     assert window.all("[key='section-Model'], [key='section-Waiting for']") == []
     assert window.errors(NO_SOCKET) == []
 

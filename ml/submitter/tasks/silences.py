@@ -23,7 +23,7 @@ class Silence:
     """Until it is replaced, if that is the outlook; otherwise until its deadline."""
 
     def __str__(self) -> str:
-        absent = f"{self.role} absent since {show_moment(self.since_block, self.since_time)}"
+        absent = f"{self.role} absent (last seen: {show_moment(self.since_block, self.since_time)})"
         time_left = show_estimate(self.seconds_left)
         if self.outlook == "replacement":
             when = f"in {time_left}" if self.seconds_left else "at the chain's next check"

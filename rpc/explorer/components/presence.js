@@ -74,9 +74,9 @@ function describeSilence(silence) {
     { key: silence.account },
     `The ${format.words(silence.role)} `,
     ui.account(silence.account),
-    " has been absent since ",
+    " is absent (last seen: ",
     time === null ? ["block ", ui.block(block)] : format.localTime(time).slice(0, 16),
-    "; ",
+    "); ",
     describeOutlook(silence),
   );
 }

@@ -34,7 +34,7 @@ def test_a_silence_is_announced_once_and_shown_until_the_worker_returns(role: st
     node = StateNode(market)
     watcher = Watcher(cast(Client, node))
     snapshot = poll(watcher, market)
-    assert str(snapshot).startswith(f"{role} absent since block ")
+    assert str(snapshot).startswith(f"{role} absent (last seen: block ")
     assert str(snapshot).endswith(f"; replaced in about {minutes} minutes if another is online")
 
     (notice,) = watcher.advise(market.task_id, snapshot)
@@ -93,7 +93,7 @@ def test_a_worker_that_is_silent_before_it_accepts_is_shown(role: str) -> None:
     market.switch_off(draw_worker(market, role))
     market.run(NOTICED)
     stage = poll(Watcher(cast(Client, StateNode(market))), market).stage
-    assert stage.startswith(f"{role} absent since block ")
+    assert stage.startswith(f"{role} absent (last seen: block ")
     assert "it has until its deadline" in stage
 
 
@@ -117,7 +117,9 @@ def test_a_node_that_refuses_to_list_silences_is_still_followed() -> None:
     ],
 )
 def test_only_a_replacement_is_called_one(outlook: str, seconds: int, words: str) -> None:
-    assert str(Silence("", "solver", 1_200, None, outlook, seconds)) == f"solver absent since block 1,200; {words}"
+    assert (
+        str(Silence("", "solver", 1_200, None, outlook, seconds)) == f"solver absent (last seen: block 1,200); {words}"
+    )
 
 
 def test_a_time_is_local_and_has_its_date_unless_that_is_today() -> None:
