@@ -11,7 +11,7 @@ from solvent.runtime.pallets.tasks.required_version import needs_slashable_solve
 from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.storage import OVER, POOLED
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, CONSENT_SINCE, accepts, takes_private, takes_tolerant
-from solvent.runtime.pallets.workers.presence import ABSENCE_SINCE
+from solvent.runtime.pallets.workers.presence import ABSENCE_SINCE, is_absent
 from solvent.runtime.pallets.workers.storage import Chunk, Worker
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.state import State
@@ -194,6 +194,8 @@ class Eligibility:
         rules = tasks.required_version_of(state, task_id)
         lock = tasks.reservation_of(state, task, workers.VERIFIER).total
         asks = workers.standing_asks(state, workers.VERIFIER, limit, lock, EVER, barred, rules)
+        if self.runtime_version >= ABSENCE_SINCE:
+            asks = [ask for ask in asks if not is_absent(state, ask.account, workers.VERIFIER)]
         stake = task.estimate.verifier_lock
         is_private = groups.is_private(state, task_id)
         options = tasks.options_of(state, task_id)

@@ -50,6 +50,14 @@ def find_shortage(client: Client, task_id: bytes, task: tasks.Task) -> str:
     return ""
 
 
+def find_absent_verifiers(client: Client, task: tasks.Task) -> str:
+    """Describe the verifiers that a task lacks although a solver is active; empty if enough are active."""
+    needed, active = task.spec.verifiers, len(find_active(client, workers.VERIFIER) - {task.submitter})
+    if active >= needed or not find_active(client, workers.SOLVER):
+        return ""
+    return f"verifiers before it trains ({needed} needed, {active} online)"
+
+
 def _find_required_stake(client: Client, pool_stake: int, pool: tasks.Pool) -> int:
     """Return the least stake that a task which requires ``pool_stake`` waits for."""
     required = compute_required_stake(pool_stake, pool)

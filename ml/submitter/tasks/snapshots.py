@@ -14,7 +14,12 @@ from solvent.client import Client
 from solvent.errors import BlobFailed, UnknownTask
 from solvent.formats.evaluation_format import is_evaluation
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.matching.missing_workers import describe_shortage, do_all_workers_support, find_shortage
+from solvent.ml.submitter.matching.missing_workers import (
+    describe_shortage,
+    do_all_workers_support,
+    find_absent_verifiers,
+    find_shortage,
+)
 from solvent.ml.submitter.retry import Waiting, log, repeat
 from solvent.ml.submitter.tasks.accusations import advise_on_accusation, find_accusation
 from solvent.ml.submitter.tasks.declines import Declines, count_other_solvers, read_declines
@@ -467,7 +472,8 @@ class Watcher:
         ):
             if declines is not None:
                 declines = replace(declines, others=count_other_solvers(self._reader, task_id, task))
-            diagnosis = _Diagnosis(block_number, declined, find_shortage(self._reader, task_id, task), declines)
+            shortage = find_shortage(self._reader, task_id, task) or find_absent_verifiers(self._reader, task)
+            diagnosis = _Diagnosis(block_number, declined, shortage, declines)
             self._diagnoses[task_id] = diagnosis
         return replace(snapshot, shortage=diagnosis.shortage, declines=diagnosis.declines)
 

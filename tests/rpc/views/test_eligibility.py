@@ -8,8 +8,11 @@ from solvent.rpc.views.eligibility import BY_LOT, LATE
 from solvent.rpc.views.workers import list_eligibilities
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import proofs, system, tasks, workers
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, ANY_WINDOW
+from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
 from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market
+from tests.runtime.market.presence_market import PresenceMarket
 from tests.support.chain import account
 
 
@@ -23,6 +26,15 @@ def test_a_solver_is_shown_that_verifiers_are_missing_and_that_nobody_got_the_ta
     assert f"waiting for verifiers: it needs {SPEC.verifiers}, and 0 could" in reason_not_drawn(market, SOLVERS[0])
     market.submit(SUBMITTER, tasks.Cancel(market.task))
     assert reason_not_drawn(market, SOLVERS[0]) == "the task ended without a solver: cancelled"
+
+
+def test_an_overdue_verifier_counts_as_missing() -> None:
+    market = PresenceMarket(solvers=1, verifiers=1)
+    market.switch_off(VERIFIERS[0])
+    market.run(LEASE_BLOCKS // 2 + presence.GRACE_BLOCKS + 10)
+    market.submit_task()
+    (standing,) = list_eligibilities(market.state, account(SOLVERS[0]))
+    assert "waiting for verifiers: it needs 1, and 0 could" in standing.passed_by(market.state, market.task_id)
 
 
 def test_the_draw_is_given_as_the_reason_only_if_the_worker_took_part_in_it() -> None:

@@ -10,6 +10,7 @@ from solvent.ml.submitter.matching.missing_workers import find_shortage
 from solvent.ml.submitter.matching.worker_snapshot import build_state, take_worker_snapshot
 from solvent.ml.submitter.tasks.declines import read_declines
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, explain_allowlist_shortage
+from solvent.ml.submitter.tasks.snapshots import FIRST_DIAGNOSIS, Watcher
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks.reserves import NO_RESERVES
 from solvent.runtime.pallets.workers import presence
@@ -59,6 +60,16 @@ def test_a_task_is_not_said_to_wait_for_verifiers_that_left_after_its_submission
     market.submit_task(pool_stake=2 * BOND)
     lapse(market, *VERIFIERS[:2])
     assert find_shortage(cast(Client, StateNode(market)), market.task_id, market.record) == ""
+
+
+def test_a_task_with_a_solver_online_is_said_to_wait_for_its_absent_verifier() -> None:
+    market = PresenceMarket(solvers=1, verifiers=1)
+    lapse(market, VERIFIERS[0])
+    market.submit_task()
+    market.run(FIRST_DIAGNOSIS + 1)
+    snapshot = Watcher(cast(Client, StateNode(market))).poll([market.task_id])[market.task_id]
+    assert snapshot is not None
+    assert snapshot.stage == "waiting for verifiers before it trains (1 needed, 0 online)"
 
 
 def test_runtime_7_is_said_to_wait_for_verifiers_that_have_stopped() -> None:
