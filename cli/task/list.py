@@ -55,7 +55,7 @@ def list_tasks(submitter: bytes | None, status: str | None, only_runs: bool, url
         print_json(_list_task_documents(tasks, names, fees, runs))
     else:
         if runs:
-            _print_runs(run_documents)
+            _print_runs(runs, run_documents)
         elif only_runs:
             say("No runs.")
         if not only_runs:
@@ -79,10 +79,11 @@ def _list_task_documents(
     ]
 
 
-def _print_runs(documents: Sequence[Mapping[str, Any]]) -> None:
+def _print_runs(journals: Sequence[Journal], documents: Sequence[Mapping[str, Any]]) -> None:
     rows = []
-    for run in documents:
-        amounts = [show_amount(int(run[key])) for key in ("paid", "fees", "budget")]
+    for journal, run in zip(journals, documents, strict=True):
+        fees = f"up to {show_amount(journal.fees, 'up')}" if journal.has_storage else show_amount(journal.fees)
+        amounts = [show_amount(int(run["paid"])), fees, show_amount(int(run["budget"]))]
         rows.append([run["name"], run["plan"], run["status"], str(len(run["tasks"])), *amounts])
     print_table("", ["run", "plan", "status", ">tasks", ">paid", ">fees", ">budget"], rows)
 
