@@ -12,6 +12,7 @@ from typing import Any
 
 from solvent.cli.output import say, show_amount
 from solvent.client import Client, RpcFailed
+from solvent.ml.workers.outage.finishing import is_finishing
 from solvent.ml.workers.telemetry.fines import read_fines
 from solvent.ml.workers.telemetry.status_file import WRITE_SECONDS, read_status
 from solvent.runtime.crypto import to_ss58
@@ -23,11 +24,13 @@ PAGES = 2
 
 def read_processes(work_dir: Path, account: bytes) -> list[dict[str, Any]]:
     """Return what an account's workers last wrote to their status files."""
-    statuses = ((role, read_status(work_dir / role / to_ss58(account))) for role in ROLES)
+    folders = {role: work_dir / role / to_ss58(account) for role in ROLES}
+    statuses = ((role, read_status(folder)) for role, folder in folders.items())
     return [
         {
             "role": role,
             "running": status["running"] and abs(time.time() - status["time"]) < 3 * WRITE_SECONDS,
+            "finishing": is_finishing(folders[role]),
             "time": status["time"],
             "node": status["node"],
             "unusableNodes": status["unusable"],

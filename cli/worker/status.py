@@ -76,8 +76,12 @@ def _find_pause(worker: Worker, processes: Sequence[dict[str, Any]]) -> str:
     """Explain an ask that a running worker has paused; on chain it looks like that of a stopped one."""
     running = [process for process in processes if process["running"] and process["role"] == worker.role]
     is_failing = any(obstacle["cause"] == "hardware" for process in running for obstacle in process["obstacles"])
-    is_paused = is_failing and worker.bond and not worker.capacity
-    return "it has paused its ask, because its GPU or its cluster has failed" if is_paused else ""
+    if not worker.bond or worker.capacity:
+        return ""
+    if is_failing:
+        return "it has paused its ask, because its GPU or its cluster has failed"
+    is_finishing = any(process["finishing"] for process in running)
+    return "it was told to finish, and stops once its open work has ended" if is_finishing else ""
 
 
 def status_document(client: Client, account: bytes, processes: Sequence[dict[str, Any]] = ()) -> dict[str, Any]:
@@ -85,6 +89,8 @@ def status_document(client: Client, account: bytes, processes: Sequence[dict[str
     free = (client.read(balances.ACCOUNTS, account) or balances.EMPTY).free
     told = client.call("workers_standing", to_ss58(account))
     eligibilities = read_eligibilities(client, account)
+    stopped = [process["role"] for process in processes if not process["running"]]
+    stopped += [eligibility.worker.role for eligibility in eligibilities if eligibility.is_overdue]
     reasons = {role["role"]: {entry["reason"]: entry["tasks"] for entry in role["passedBy"]} for role in told["roles"]}
     return {
         "account": to_ss58(account),
@@ -94,7 +100,7 @@ def status_document(client: Client, account: bytes, processes: Sequence[dict[str
         "indexedFrom": read_indexed_from(told),
         "processes": list(processes),
         "fines": list_fines(client, account, processes),
-        "switchOff": fetch_outlook(client, account).document(),
+        "switchOff": fetch_outlook(client, account).document(stopped),
         "roles": [
             {
                 "role": eligibility.worker.role,
@@ -149,8 +155,9 @@ def print_status(document: dict[str, Any]) -> None:
                 f"It is absent (last seen: {show_last_seen(role)}), so it can lose its jobs and be fined. "
                 "Start it again, or check that it reaches its node."
             )
+        is_down = is_overdue or any(one["role"] == role["role"] and not one["running"] for one in document["processes"])
         for job in role["jobs"]:
-            say(f"Assigned to task {job}." if is_overdue else f"Working on task {job}.")
+            say(f"Assigned to task {job}." if is_down else f"Working on task {job}.")
         rows = [[str(count), reason] for reason, count in role["passedBy"].items()]
         if rows and not role["obstacle"]:
             print_table("", [">tasks", "not drawn because"], rows)
@@ -162,5 +169,6 @@ def print_status(document: dict[str, Any]) -> None:
     say("")
     for line in document["switchOff"]["text"]:
         say(line)
-    if document["switchOff"]["obligations"]:
+    is_finishing = [process["finishing"] for process in document["processes"] if process["running"]]
+    if document["switchOff"]["obligations"] and not (is_finishing and all(is_finishing)):
         say("To let running workers finish and then stop, run `solvent worker finish` on their machine.")

@@ -80,7 +80,7 @@ class Farewell:
         self._reported = obligations
         is_safe = outlook.is_safe and not outlook.open_asks
         log = session.log.event if is_safe else session.log.warn
-        for line in outlook.describe(f"this {self._role}", is_stopped=True):
+        for line in outlook.describe(f"this {self._role}", stopped=(self._role,)):
             log("switching_off", line=line, safe=is_safe)
         if obligations:
             advice = "To finish the work first, start it again and run `solvent worker finish`."

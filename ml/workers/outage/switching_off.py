@@ -62,8 +62,8 @@ class Outlook:
             return None
         return self.block_time + self.count_blocks(obligation) * self.slot_seconds
 
-    def document(self) -> dict[str, Any]:
-        """Return it as JSON, with amounts in units."""
+    def document(self, stopped: Collection[str] = ()) -> dict[str, Any]:
+        """Return it as JSON, with amounts in units. ``stopped`` is as in `describe`."""
         listed = [
             {
                 "task": "0x" + obligation.task.hex(),
@@ -82,11 +82,11 @@ class Outlook:
             "atStake": str(self.at_stake),
             "backBy": listed[0]["backBy"] if listed else None,
             "obligations": listed,
-            "text": list(self.describe()),
+            "text": list(self.describe(stopped=stopped)),
         }
 
-    def describe(self, subject: str = "this account's workers", is_stopped: bool = False) -> Iterator[str]:
-        """Yield the answer, and then a line for each obligation."""
+    def describe(self, subject: str = "this account's workers", stopped: Collection[str] = ()) -> Iterator[str]:
+        """Yield the answer, and then a line for each obligation. The workers of the ``stopped`` roles do not run."""
         if self.is_stale:
             age = show_duration(self.now - self.block_time)
             yield f"Cannot tell whether it is safe to switch off: the node's latest block is {age} old."
@@ -107,8 +107,9 @@ class Outlook:
                 f"  Task {obligation.task.hex()[:12]}: the {obligation.role} must {obligation.duty}; "
                 f"{self._when(obligation)}; {cost}."
             )
-        remedy = "Start it, and stop it while it reaches a node" if is_stopped else "Stop it with Ctrl-C or SIGTERM"
         for role in self.open_asks:
+            is_stopped = role in stopped
+            remedy = "Start it, and stop it while it reaches a node" if is_stopped else "Stop it with Ctrl-C or SIGTERM"
             yield f"The {role}'s ask is open, so it can be drawn and fined for a missed job. {remedy} to pause the ask."
 
     def _is_due(self, obligation: Obligation) -> bool:

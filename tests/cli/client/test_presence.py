@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import time
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -10,7 +12,11 @@ from click.testing import CliRunner
 
 from solvent.cli.client import presence, query, validator
 from solvent.cli.worker import status as worker_status
+from solvent.cli.worker.obstacles import read_processes
+from solvent.ml.workers.outage.finishing import ask_to_finish
 from solvent.ml.workers.outage.switching_off import build_outlook
+from solvent.ml.workers.telemetry.status_file import STATUS_FILE
+from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.workers.leases import LEASE_BLOCKS
 from tests.rpc.absences import ABSENTEE, lose_validator, silence_worker
@@ -56,6 +62,33 @@ def test_a_chain_without_leases_is_said_not_to_record_its_workers() -> None:
     table = run(StateNode(PresenceMarket(version=6, runtime=6)), query, "workers")
     assert table.count("active not recorded") == 2
     assert table.endswith("This chain does not record when workers were last seen.")
+
+
+def test_a_workers_status_tells_a_dead_process_from_one_that_is_finishing(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    market = PresenceMarket(solvers=1)
+    monkeypatch.setattr(worker_status, "fetch_outlook", lambda _, who: build_outlook(market.state, who, 0.0))
+    solver = market.start_training()
+    folder = tmp_path / workers.SOLVER / to_ss58(account(solver))
+    folder.mkdir(parents=True)
+
+    def read_status(written: float) -> str:
+        empty = {"node": "", "block": 0, "slashed": None, "unusable": {}, "obstacles": [], "fines": []}
+        (folder / STATUS_FILE).write_text(json.dumps({"time": written, "running": True, **empty}))
+        processes = read_processes(tmp_path, account(solver))
+        worker_status.print_status(worker_status.status_document(StateNode(market), account(solver), processes))
+        return " ".join(capsys.readouterr().out.split())
+
+    dead = read_status(written=0.0)
+    assert "Assigned to task" in dead
+    assert "Start it, and stop it while it reaches a node" in dead
+    ask_to_finish(folder)
+    market.submit(solver, workers.SetAsk(workers.SOLVER, PRICE, 0))
+    finishing = read_status(written=time.time())
+    assert "It gets no work: it was told to finish" in finishing
+    assert "Working on task" in finishing
+    assert "run `solvent worker finish`" not in finishing
 
 
 def test_a_workers_status_says_that_it_is_absent_until_it_returns(
