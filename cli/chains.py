@@ -34,7 +34,7 @@ from solvent.runtime.genesis import NoAuthorities, canonical_json, parse_genesis
 from solvent.runtime.pallet import Defect
 from solvent.runtime.pallets import system
 from solvent.runtime.releases.versions import newest_sealed
-from solvent.text_files import read_text_file
+from solvent.text.files import read_text_file
 
 F = TypeVar("F", bound=Callable[..., object])
 CHAIN_HELP = f"Use this chain: a genesis file, or one of {', '.join(CHAINS)}."

@@ -8,7 +8,7 @@ from typing import Any
 from solvent.cli.output import warn
 from solvent.connection.endpoint import Endpoint
 from solvent.connection.failover import FAILURES
-from solvent.times import show_duration
+from solvent.text.times import show_duration
 
 
 def warn_if_behind(node: Endpoint) -> None:

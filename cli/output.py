@@ -24,11 +24,11 @@ from rich.text import Text
 
 from solvent.amounts import format_amount as format_amount
 from solvent.amounts import show_amount as show_amount
-from solvent.block_hashes import parse_block_hash
 from solvent.runtime.crypto import derive_seed, from_ss58, public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.parameters import TOKEN
-from solvent.terminal import break_lines, printable, printable_document, printable_json, printable_message
+from solvent.text.block_hashes import parse_block_hash
+from solvent.text.terminal import break_lines, printable, printable_document, printable_json, printable_message
 
 T = TypeVar("T")
 MARGIN_WIDTH = 10

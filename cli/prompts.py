@@ -11,7 +11,7 @@ import click
 from solvent.cli.output import say
 from solvent.ml.progress import interrupting
 from solvent.runtime.errors import SolventError
-from solvent.terminal import printable
+from solvent.text.terminal import printable
 
 NAME_PASSWORD_FILE = "put the password in a file and pass it with --password-file"
 

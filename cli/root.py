@@ -22,7 +22,7 @@ from solvent.connection.observing import observe_first_answer
 from solvent.node import VERSION
 from solvent.runtime.errors import SolventError
 from solvent.runtime.releases import DRAFT_VARIABLE
-from solvent.terminal import printable_message
+from solvent.text.terminal import printable_message
 
 if TYPE_CHECKING:
     from solvent.connection.endpoint import Endpoint

@@ -22,7 +22,7 @@ from typing import IO, Any
 import click
 
 from solvent.cli.commands import Command, Group
-from solvent.terminal import CONTINUATION, printable_json
+from solvent.text.terminal import CONTINUATION, printable_json
 
 LEVEL_PREFIXES = {"Error: ": "error", "Warning: ": "warning"}
 """How `solvent.cli.output` and click start a message, and its log level."""

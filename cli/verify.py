@@ -33,7 +33,7 @@ from solvent.machine.resources import MAX_THREADS, count_cores
 from solvent.ml.certificates.reader_base import suggest_base
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.patching import assigning
-from solvent.terminal import printable_message
+from solvent.text.terminal import printable_message
 
 FAILED_EXIT_CODE = 1
 UNCONFIRMED_EXIT_CODE = 3

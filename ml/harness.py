@@ -28,8 +28,8 @@ from solvent.certificates.score_findings import is_vouched, name_score
 from solvent.certificates.scores import HARNESS_DATASET, Score
 from solvent.certificates.standings import explain_unvouched
 from solvent.certificates.texts import MAX_POSITIONS, Text, Tokens
+from solvent.connection.interception import get_stand_in
 from solvent.formats.evaluation_format import TOKENS
-from solvent.interception import get_stand_in
 from solvent.ml.capture.evaluation.binding import NEXT_TOKENS
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, describe_evaluation
 from solvent.ml.capture.evaluation.rows import TOKEN_IDS
@@ -52,8 +52,8 @@ from solvent.ml.submitter.local.terms import read_device
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.train import _connected
 from solvent.ml.turns import taking_turn
-from solvent.terminal import print_line
-from solvent.user_warnings import warn_user
+from solvent.text.terminal import print_line
+from solvent.text.user_warnings import warn_user
 
 ALL_AT_ONCE = 2**62
 """The harness's batch size. It then passes all windows of a perplexity task together, so that they get one price."""

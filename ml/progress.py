@@ -16,7 +16,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from typing import Protocol
 
-from solvent.terminal import printable
+from solvent.text.terminal import printable
 
 PATIENCE = 1.0
 """Seconds that a stage lasts before it is shown."""

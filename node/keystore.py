@@ -27,7 +27,7 @@ from solvent.runtime.crypto import (
     to_ss58,
 )
 from solvent.runtime.errors import SolventError
-from solvent.text_files import BYTE_ORDER_MARK, UnreadableFile, read_text_file
+from solvent.text.files import BYTE_ORDER_MARK, UnreadableFile, read_text_file
 
 OPERATIONS = 3
 MEMORY_BYTES = 64 * 1024 * 1024

@@ -35,7 +35,7 @@ from solvent.runtime.pallets.system import FIRST_RULES
 from solvent.runtime.parameters import TESTNET, TOKEN
 from solvent.runtime.releases import DIGESTS
 from solvent.runtime.releases.versions import newest_sealed
-from solvent.text_files import read_text_file
+from solvent.text.files import read_text_file
 
 KNOWN_VALIDATORS = ("Alice", "Bob", "Charlie", "Dave", "Eve", "Ferdie")
 LOCAL_VALIDATORS = KNOWN_VALIDATORS[:4]

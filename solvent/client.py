@@ -110,7 +110,7 @@ class Client:
     """
 
     _prover: Any = None
-    """The `solvent.proven.Prover` of this client, once it has one."""
+    """The `solvent.reads.proven.Prover` of this client, once it has one."""
 
     def __init__(
         self,

@@ -24,12 +24,12 @@ from typing import BinaryIO, NamedTuple, Self, cast
 from urllib.parse import urlsplit
 
 from solvent.client import Client
+from solvent.connection.interception import AbsentChain, get_stand_in
 from solvent.errors import BadArgument, DevChainFailed, NodeUnreachable
-from solvent.interception import AbsentChain, get_stand_in
 from solvent.machine.directories import data_path, expand_home
 from solvent.machine.file_locks import lock_file
 from solvent.runtime.crypto import from_ss58
-from solvent.terminal import print_line, printable_message
+from solvent.text.terminal import print_line, printable_message
 
 URL_VARIABLE = "SOLVENT_URL"
 LOCK_FILE = "script.lock"

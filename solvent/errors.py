@@ -32,7 +32,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from solvent.runtime.errors import SolventError
-from solvent.terminal import printable
+from solvent.text.terminal import printable
 
 if TYPE_CHECKING:
     from solvent.runtime.executive import Failure

@@ -18,7 +18,7 @@ from mnemonic import Mnemonic
 from solvent.machine.directories import expand_home
 from solvent.runtime.crypto import KeyFormatError, PointError, derive_seed, from_ss58, multiply_point, public_key
 from solvent.runtime.errors import SolventError
-from solvent.text_files import UnreadableFile, read_text_file
+from solvent.text.files import UnreadableFile, read_text_file
 
 WORD_COUNTS = (12, 15, 18, 21, 24)
 DEFAULT_WORDS = 12

@@ -20,7 +20,7 @@ from solvent.errors import BadAnswer, ClientError, RpcFailed, StaleHead
 from solvent.finality.history import fetch_ancestors, fetch_header
 from solvent.finality.search import find_steps
 from solvent.finality.steps import changes_validators, read_announced_set, verify_step
-from solvent.known_networks import compute_state_hash
+from solvent.reads.known_networks import compute_state_hash
 from solvent.runtime.block import Header, header_hash, slot_of
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError

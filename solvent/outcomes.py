@@ -15,7 +15,7 @@ from solvent.runtime.errors import CodecError, SolventError
 from solvent.runtime.executive import Failure
 from solvent.runtime.merkle import Proof
 from solvent.runtime.state import Map, Value
-from solvent.terminal import printable
+from solvent.text.terminal import printable
 
 R = TypeVar("R", bound=Record)
 

@@ -37,9 +37,9 @@ SHARED = (
     "solvent.machine.disk_reserve",
     "solvent.machine.file_locks",
     "solvent.machine.operator_token",
-    "solvent.terminal",
-    "solvent.text_files",
-    "solvent.times",
+    "solvent.text.terminal",
+    "solvent.text.files",
+    "solvent.text.times",
     "solvent.version",
 )
 """Modules of the SDK that import only the runtime and each other, and that every package but the runtime may use."""
@@ -406,7 +406,7 @@ def test_commands_and_workers_send_calls_only_after_a_dry_run() -> None:
 
 
 PRINTING_LAYER = {
-    "solvent/terminal.py",
+    "solvent/text/terminal.py",
     "cli/output.py",
     "cli/prompts.py",
     "cli/service.py",
@@ -437,7 +437,7 @@ def test_only_the_printing_layer_writes_to_the_terminal(package: str) -> None:
                 names = [node.func, *(argument for argument in node.args if isinstance(argument, ast.Attribute))]
                 if any(dotted_name(name) in PRINTING_FUNCTIONS for name in names):
                     wrong.append(f"{path}:{node.lineno}")
-    assert not wrong, "print with solvent.cli.output or solvent.terminal:\n" + "\n".join(wrong)
+    assert not wrong, "print with solvent.cli.output or solvent.text.terminal:\n" + "\n".join(wrong)
 
 
 def dotted_name(node: ast.expr) -> str:

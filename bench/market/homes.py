@@ -30,7 +30,7 @@ from solvent.bench.market.harness.rules import Overrides, Rules
 from solvent.bench.market.harness.tasks import TRAINING, TaskTerms, compute_gas
 from solvent.bench.report import Progress, Report, Table, percentile, silent
 from solvent.client import Client
-from solvent.default_bonds import DEFAULT_BONDS
+from solvent.extrinsics.default_bonds import DEFAULT_BONDS
 from solvent.ml.submitter.pricing.audit_sizing import divide_audit
 from solvent.ml.submitter.pricing.task_terms import TRAINING_BLOCKS
 from solvent.ml.submitter.tasks.placed_models import fetch_placed_model, read_kept

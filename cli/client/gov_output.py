@@ -15,7 +15,7 @@ from solvent.runtime.pallets.democracy.storage import ReferendumBegan
 from solvent.runtime.pallets.democracy.threshold import PERIODS
 from solvent.runtime.pallets.governance import FIGURES
 from solvent.runtime.pallets.governance.locks import CANDIDACY
-from solvent.times import show_duration
+from solvent.text.times import show_duration
 
 E = TypeVar("E")
 THRESHOLDS = {

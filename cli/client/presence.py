@@ -11,7 +11,7 @@ from solvent.cli.output import explain, format_amount, print_json, print_table, 
 from solvent.client import Client
 from solvent.runtime.pallets import system, workers
 from solvent.runtime.pallets.workers import presence
-from solvent.times import show_moment
+from solvent.text.times import show_moment
 
 PAGE_SIZE = 100
 UNKNOWN = "unknown"

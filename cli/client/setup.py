@@ -23,9 +23,9 @@ from solvent.cli.paths import UserPath
 from solvent.cli.suri import read_secret, signer_option
 from solvent.cli.worker_risk import Risk, assess_risk
 from solvent.client import Client, NodeUnreachable
-from solvent.default_bonds import choose_default_bond, describe_default_bonds
 from solvent.errors import InsufficientBalance
 from solvent.extrinsics.balance_checks import require_balance
+from solvent.extrinsics.default_bonds import choose_default_bond, describe_default_bonds
 from solvent.extrinsics.sending import describe_refusal, send_and_wait
 from solvent.keys import PROXY_PREFIX, ProxySeed
 from solvent.machine.directories import expand_home

@@ -15,7 +15,7 @@ from solvent.cli.paths import UserPath
 from solvent.node.keystore import write_private
 from solvent.node.networks import compute_genesis_hash
 from solvent.runtime.crypto import to_ss58
-from solvent.text_files import read_text_file
+from solvent.text.files import read_text_file
 
 
 @click.command(name="export-signing-history")

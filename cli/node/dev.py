@@ -23,7 +23,6 @@ from solvent.cli.output import Styled, fail, format_amount, say
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.processes import ChildProcesses
 from solvent.cli.service import Service
-from solvent.known_networks import forget_network
 from solvent.machine.resources import MAX_THREADS, count_cores
 from solvent.node.config import (
     DEVELOPMENT_ACCOUNTS,
@@ -36,6 +35,7 @@ from solvent.node.genesis_check import validate_startable
 from solvent.node.keystore import development_signer
 from solvent.node.service import BlockReport, Node, run_node
 from solvent.node.upgrades import describe_rules
+from solvent.reads.known_networks import forget_network
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 

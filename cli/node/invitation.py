@@ -31,7 +31,7 @@ from solvent.p2p.addresses import ALL_INTERFACES, Address, address_at
 from solvent.runtime.block import Header
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import parse_genesis
-from solvent.text_files import read_text_file
+from solvent.text.files import read_text_file
 
 UNTRUSTED_FIELDS = ("launched", "checkpoint")
 FIRST_PATIENCE_SECONDS = 10.0

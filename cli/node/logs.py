@@ -6,7 +6,7 @@ import logging
 import sys
 
 from solvent.cli.service import format_json_entry, get_log_stream
-from solvent.terminal import printable_message
+from solvent.text.terminal import printable_message
 
 
 class JsonFormatter(logging.Formatter):

@@ -26,12 +26,12 @@ from solvent.cli.output import fail, say, warn
 from solvent.cli.paths import UserPath, default_base_path
 from solvent.cli.service import ServiceGroup
 from solvent.connection.outdated_runtime import describe_outdated_runtime
-from solvent.known_networks import confirm_network, reset_network
 from solvent.node.config import has_one_author, http_url, local_url
 from solvent.node.genesis_check import validate_startable
 from solvent.node.networks import NUMBERED_NAMES, TEST_NETWORKS, NetworkConfig, describe_known_keys
 from solvent.node.upgrades import describe_rules
 from solvent.p2p.addresses import ALL_INTERFACES, parse_address
+from solvent.reads.known_networks import confirm_network, reset_network
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import system

@@ -6,7 +6,7 @@ import time
 
 from solvent.chain.sync.block_sync import SyncState
 from solvent.cli.output import say
-from solvent.times import show_duration
+from solvent.text.times import show_duration
 
 STATUS_SECONDS = 5.0
 

@@ -28,12 +28,12 @@ from solvent.cli.paths import UserPath
 from solvent.cli.processes import INTERRUPTED, Child, ChildProcesses, interrupt
 from solvent.cli.service import outlive_log_reader
 from solvent.client import Client, ClientError
-from solvent.known_networks import confirm_network
 from solvent.node.keystore import Keystore, read_password, write_private
 from solvent.node.networks import VALIDATOR_STAKE, Validator, build_network_genesis, describe_known_keys, load_node_key
 from solvent.node.signals import get_stop_signals
 from solvent.p2p.addresses import address_at, parse_address, parse_public_address
 from solvent.p2p.interface import AddressInvalid, Limits
+from solvent.reads.known_networks import confirm_network
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import canonical_json, parse_genesis
 from solvent.runtime.releases.versions import newest_version

@@ -28,7 +28,7 @@ from solvent.runtime.pallets.tasks import Options
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.releases.versions import newest_version
 from solvent.runtime.vm.schedule import prefers_recomputation
-from solvent.times import show_duration
+from solvent.text.times import show_duration
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle

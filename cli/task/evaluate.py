@@ -35,7 +35,7 @@ from solvent.cli.task.options import (
 from solvent.client import Client
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.acceptance import read_accept
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 TERMS = (
     "checkpoint_interval",

@@ -31,7 +31,7 @@ from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.times import show_duration
+from solvent.text.times import show_duration
 
 if TYPE_CHECKING:
     from solvent.ml.workloads.round_schedule import RoundSchedule

@@ -28,7 +28,7 @@ from solvent.ml.submitter.inputs.local_start import choose_local_start
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.pricing.task_terms import cheapest_interval
 from solvent.ml.submitter.tasks.results import Trained, describe_divergence
-from solvent.times import show_duration
+from solvent.text.times import show_duration
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.tasks.local_results import LocalResult

@@ -17,7 +17,7 @@ from typing import Any
 
 import click
 
-from solvent.text_files import UnreadableFile, read_text_file
+from solvent.text.files import UnreadableFile, read_text_file
 
 RENAMED_KEYS = {"suri": "from", "patience": "node-timeout"}
 """Keys in stored files -> their options."""

@@ -34,7 +34,7 @@ from solvent.cli.url_options import take_url_policy, url_options
 from solvent.cli.worker.check import build_check
 from solvent.cli.worker.cluster import open_cluster, require_cluster_options
 from solvent.cli.worker.config import read_config
-from solvent.default_bonds import DEFAULT_BONDS, describe_default_bonds
+from solvent.extrinsics.default_bonds import DEFAULT_BONDS, describe_default_bonds
 from solvent.keys import ProxySeed, account_of
 from solvent.machine.directories import data_path
 from solvent.machine.resources import MAX_THREADS, count_cores, total_memory
@@ -509,7 +509,6 @@ command.add_command(build_check((solver, verifier, whistleblower), default_work_
 def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     """Run a worker until it is stopped. Logs the error and exits if it cannot continue."""
     refuse_windows()
-    from solvent.caching import CachingClient
     from solvent.cli.worker.stopping import Farewell, idle_after_finishing
     from solvent.client import Client
     from solvent.ml.adversaries.silence import with_silence
@@ -524,6 +523,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.ml.workers.service.session import Session, claim_folder, run
     from solvent.ml.workers.service.wakeups import Notifications, WakeTimer
     from solvent.ml.workers.telemetry.event_log import EventLog
+    from solvent.reads.caching import CachingClient
     from solvent.runtime.crypto import to_ss58
 
     require_cluster_options(options)

@@ -18,9 +18,9 @@ from solvent.cli.suri import is_address, read_secret
 from solvent.cli.worker.cluster import check_cluster
 from solvent.cli.worker_risk import assess_risk
 from solvent.client import Client, ClientError, NodeUnreachable
-from solvent.default_bonds import DEFAULT_BONDS, choose_default_bond
 from solvent.errors import BadArgument, InsufficientBalance, ProxyFailed
 from solvent.extrinsics.balance_checks import require_balance
+from solvent.extrinsics.default_bonds import DEFAULT_BONDS, choose_default_bond
 from solvent.keys import ProxySeed, account_of
 from solvent.machine.resources import available_memory
 from solvent.machine.sizes import measure_size

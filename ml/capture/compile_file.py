@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from solvent.interception import StandIn, standing_in
+from solvent.connection.interception import StandIn, standing_in
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.archives import SUFFIXES, Settings, from_archive
 from solvent.ml.capture.frontends.overrides import choosing_options, parse_overrides

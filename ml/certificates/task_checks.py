@@ -18,7 +18,7 @@ from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.claims import TRAINING, WEIGHTS, Doubt, Standing, are_files_confirmed
 from solvent.certificates.findings import Findings
 from solvent.certificates.standings import has_training
-from solvent.interception import StandIn, standing_in
+from solvent.connection.interception import StandIn, standing_in
 from solvent.ml.capture.host.child_process import warn
 from solvent.ml.capture.host.folder_guard import ChangeStopped, guarding
 from solvent.ml.certificates.differences import (

@@ -10,7 +10,7 @@ from solvent.ml.exact.backend import Backend, KernelsMissing
 from solvent.ml.exact.numpy.backend import NAME as NUMPY
 from solvent.ml.exact.numpy.backend import NumpyBackend
 from solvent.runtime.errors import SolventError
-from solvent.user_warnings import warn_user
+from solvent.text.user_warnings import warn_user
 
 DEVICES = ("cpu", "cuda")
 SLOWER = "many times more slowly"

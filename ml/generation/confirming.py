@@ -20,7 +20,7 @@ from solvent.ml.generation.drafting import draft_answers
 from solvent.ml.generation.exact_model import ExactModel
 from solvent.ml.generation.prompts import Prompt
 from solvent.ml.progress import stage
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 Texts = dict[Prompt, Text]
 Check = Callable[[Collection[Text]], set[Text]]

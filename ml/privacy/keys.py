@@ -21,7 +21,7 @@ from solvent.errors import BadAnswer
 from solvent.extrinsics.balance_checks import Reader
 from solvent.keys import ProxySeed, account_of
 from solvent.ml.training.tensors import ArtifactError
-from solvent.proven import read_confirmed
+from solvent.reads.proven import read_confirmed
 from solvent.runtime.crypto import NotForThisKey, open_sealed, public_key, seal_for, to_ss58
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.groups import READERS, SIGNERS, SIGNERS_SINCE, Readers, SealedKeys
@@ -47,7 +47,7 @@ def read_owner(chain: Reader, task_id: bytes, readers: Readers) -> bytes:
 def require_owner(chain: Reader, task_id: bytes, owner: bytes, publics: Sequence[bytes]) -> None:
     """Wait until one finalized block proves a task's owner, and that its keys begin with these public ones.
 
-    :raises ClientError: As `solvent.proven.read_proven` does.
+    :raises ClientError: As `solvent.reads.proven.read_proven` does.
     """
 
     def is_owned(state: Reader) -> bool:

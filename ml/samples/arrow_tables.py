@@ -16,7 +16,7 @@ from solvent.ml.samples.images import PLAIN_MODES, Source
 from solvent.ml.samples.table_cells import NUMBER
 from solvent.ml.training.datasets.data import DataMalformed, DataMissing
 from solvent.ml.training.large_arrays import LARGE
-from solvent.text_files import read_encoding, read_lines
+from solvent.text.files import read_encoding, read_lines
 
 Array = np.ndarray
 FORMATS = {".parquet": "parquet", ".feather": "feather", ".jsonl": "json", ".ndjson": "json"}

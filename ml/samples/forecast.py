@@ -16,8 +16,8 @@ from solvent.ml.progress import interrupting
 from solvent.ml.samples.sample_fields import Array
 from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.large_arrays import LARGE
-from solvent.terminal import print_line
-from solvent.times import show_duration
+from solvent.text.terminal import print_line
+from solvent.text.times import show_duration
 
 NOTABLE_BYTES = 10**9
 """The size from which a recording's estimate gets a line of its own."""

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from solvent.text_files import UnreadableFile, read_lines, validate_no_nul
+from solvent.text.files import UnreadableFile, read_lines, validate_no_nul
 
 SHOWN_CHARACTERS = 40
 ONE_PER_LINE = "JSON Lines has one object per line, and nothing else"

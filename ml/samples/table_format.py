@@ -22,7 +22,7 @@ from solvent.ml.samples.stray_quotes import find_stray_quote
 from solvent.ml.samples.table_cells import has_several_numbers, is_numeric, is_text_column, read_digits
 from solvent.ml.samples.table_header import MANY_ROWS, Rows, find_header
 from solvent.ml.training.datasets.errors import DataMalformed
-from solvent.text_files import Opener, read_encoding, read_lines, validate_no_nul
+from solvent.text.files import Opener, read_encoding, read_lines, validate_no_nul
 
 SNIFFED_BYTES = 1 << 18
 """The number of bytes from which the format is inferred, unless they have fewer than `MANY_ROWS` rows."""

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from solvent.ml.samples.table_cells import NO_VALUE, is_numeric, is_word, read_digits
 from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.differences import Difference, Kind
-from solvent.user_warnings import warn_user
+from solvent.text.user_warnings import warn_user
 
 Rows = list[tuple[int, list[str]]]
 """Rows of cells, each with the number of its line."""

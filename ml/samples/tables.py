@@ -25,7 +25,7 @@ from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, DataMi
 from solvent.ml.training.datasets.dtypes import LARGEST, ROWS_AT_ONCE, SMALLEST, narrow
 from solvent.ml.training.large_arrays import allocate_array
 from solvent.runtime.vm.check import MAX_NAME
-from solvent.text_files import UnreadableFile
+from solvent.text.files import UnreadableFile
 
 Array = np.ndarray
 Splits = tuple[Dataset, Dataset | None]

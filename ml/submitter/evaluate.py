@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from solvent.interception import get_stand_in
+from solvent.connection.interception import get_stand_in
 from solvent.ml.submitter.acceptance import read_accept
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.engine.publication import with_consent

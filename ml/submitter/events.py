@@ -14,7 +14,7 @@ from solvent.ml.submitter.plan import UNSCORED, Round
 from solvent.ml.submitter.pricing.costs import has_pruned_payments, maximum_cost, paid_for
 from solvent.ml.submitter.retry import Waiting
 from solvent.ml.submitter.tasks.snapshots import Snapshot
-from solvent.terminal import print_line, printable
+from solvent.text.terminal import print_line, printable
 
 BAR_WIDTH = 20
 """The characters of a full progress bar."""

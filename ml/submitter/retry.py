@@ -15,7 +15,7 @@ from solvent.development import require_alive
 from solvent.ml.submitter.errors import MarketBusy
 from solvent.ml.turns import leaving_turn
 from solvent.runtime.errors import SolventError
-from solvent.terminal import get_logger
+from solvent.text.terminal import get_logger
 from solvent.websocket import Subscription
 
 T = TypeVar("T")

@@ -77,7 +77,7 @@ from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import is_url, keep_bundle, kept_bundle, open_compiled
 from solvent.ml.training import compiler_version
-from solvent.proven import expect_development_chain
+from solvent.reads.proven import expect_development_chain
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import TaskSpec

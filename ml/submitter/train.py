@@ -12,8 +12,8 @@ from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 
 from solvent.client import Client
+from solvent.connection.interception import TrainArguments, get_stand_in
 from solvent.errors import ClientError, NodeUnreachable
-from solvent.interception import TrainArguments, get_stand_in
 from solvent.ml.capture.host.user_code import find_users_error
 from solvent.ml.progress import breaking_silence
 from solvent.ml.submitter.acceptance import read_accept

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from solvent.amounts import format_amount
-from solvent.default_bonds import choose_default_bond
 from solvent.errors import ExtrinsicExpired, InsufficientBalance, SubmissionRefused, WaitTimedOut
 from solvent.extrinsics.balance_checks import require_balance
+from solvent.extrinsics.default_bonds import choose_default_bond
 from solvent.ml.exact.speed import promise_speed
 from solvent.ml.workers.outage.finishing import is_finishing
 from solvent.ml.workers.resources.compute import Supply

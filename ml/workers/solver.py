@@ -17,8 +17,8 @@ from itertools import count, pairwise
 
 import numpy as np
 
-from solvent.caching import CachingClient, last_known
 from solvent.client import ClientError
+from solvent.connection.pacing import due_at
 from solvent.formats.state_files import METRICS_FRAGMENT
 from solvent.ml.dispute import Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
@@ -59,8 +59,8 @@ from solvent.ml.workers.solving.training import Trainer
 from solvent.ml.workers.telemetry.metrics import TaskProgress
 from solvent.ml.workers.tolerant.challenges import answer_reports, find_next_accusation
 from solvent.ml.workers.tolerant.training import may_train_tolerantly, train_tolerantly
-from solvent.pacing import due_at
-from solvent.proven import read_task
+from solvent.reads.caching import CachingClient, last_known
+from solvent.reads.proven import read_task
 from solvent.runtime.codec import encode
 from solvent.runtime.codec import replace as change
 from solvent.runtime.commitments import tensor_root

@@ -38,7 +38,7 @@ from solvent.ml.workers.service.session import Session, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
 from solvent.ml.workers.tolerant.challenges import challenge_magnitude
 from solvent.ml.workers.tolerant.profiling import continue_profile
-from solvent.proven import read_task
+from solvent.reads.proven import read_task
 from solvent.runtime.pallets import disputes, profiles, proofs, reports, tasks, workers
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
 from solvent.runtime.pallets.profiles.storage import AT_WORK

@@ -37,7 +37,7 @@ from solvent.ml.workers.service.session import HasLeft, Session, is_owed_by_veri
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
 from solvent.ml.workers.tolerant.challenges import check_reports
 from solvent.ml.workers.tolerant.profiling import is_profile_in_window, question_profile
-from solvent.proven import read_task
+from solvent.reads.proven import read_task
 from solvent.runtime.pallets import profiles, proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.board import LIVE_STATUSES, is_quiet

@@ -17,7 +17,7 @@ from solvent.runtime.pallets.payments import Pay
 from solvent.runtime.parameters import PARTS, TOKEN
 from solvent.runtime.releases.versions import as_of, describe_version, resolve
 from solvent.runtime.state import State
-from solvent.times import show_duration
+from solvent.text.times import show_duration
 
 
 def show_decimal(value: int, unit: int) -> str:

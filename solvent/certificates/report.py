@@ -9,7 +9,7 @@ from solvent.certificates.findings import Findings
 from solvent.certificates.scores import STATEMENT_PATH
 from solvent.certificates.standings import RETRIES
 from solvent.certificates.statement import CARD_FILE
-from solvent.terminal import CONTINUATION
+from solvent.text.terminal import CONTINUATION
 
 UNWITNESSED = (
     "A replay shows only the computation. What was trained or scored stays the publisher's word until --task "

@@ -15,7 +15,7 @@ from solvent.machine.directories import data_path
 from solvent.runtime.codec import decode
 from solvent.runtime.errors import CodecError
 from solvent.runtime.pallets.proofs.settlements import hash_record
-from solvent.user_warnings import warn_user
+from solvent.text.user_warnings import warn_user
 
 DAMAGED = (
     "{path} does not match the hash that the chain keeps, and is ignored. If the certificate is reduced, restore that "

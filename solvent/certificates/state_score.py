@@ -23,7 +23,7 @@ from solvent.formats.state_files import LISTING, MAX_LISTING_BYTES, Listing
 from solvent.runtime.codec import decode
 from solvent.runtime.commitments import element_count, state_tree, tensor_root
 from solvent.runtime.errors import SolventError
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 MALFORMED = (SolventError, LookupError, TypeError, ValueError, AttributeError, OverflowError, struct.error)
 """What reading a file raises if a field is missing, or has another type or size than it should."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from solvent.block_hashes import parse_block_hash
 from solvent.certificates.claims import COMPUTATION
 from solvent.certificates.evidence import Evidence, InvalidCertificate, NotChecked, quote, show_hash
 from solvent.certificates.findings import Findings, object_to_pools, warn_of_pools
@@ -14,6 +13,7 @@ from solvent.certificates.renewal import renew_records
 from solvent.client import Client
 from solvent.errors import BadAnswer
 from solvent.runtime.block import header_hash
+from solvent.text.block_hashes import parse_block_hash
 
 DAY = 86_400
 TOO_OLD = "the block that you trust is so old that former validators could have forged the proof"

@@ -12,11 +12,11 @@ from typing import Any, TypeVar
 import httpx
 
 from solvent.connection.http_proxy import find_http_proxy
+from solvent.connection.pacing import WINDOW_SECONDS, Pacer
 from solvent.connection.tls import choose_tls_context
 from solvent.errors import RATE_LIMITED, BadAddress, BadAnswer, RateLimited, rpc_error
 from solvent.machine.operator_token import TOKEN_HEADER, UNSAFE_REFUSAL, fetch_token
-from solvent.pacing import WINDOW_SECONDS, Pacer
-from solvent.terminal import get_logger
+from solvent.text.terminal import get_logger
 
 T = TypeVar("T")
 Call = tuple[str, Sequence[Any]]

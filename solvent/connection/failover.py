@@ -20,9 +20,9 @@ from dataclasses import dataclass
 import httpx
 
 from solvent.connection.endpoint import Endpoint, logger, require_node
+from solvent.connection.interception import Intercepted, get_stand_in
+from solvent.connection.pacing import NOW, due_at
 from solvent.errors import ClientError, RateLimited, RpcFailed
-from solvent.interception import Intercepted, get_stand_in
-from solvent.pacing import NOW, due_at
 
 REVIEW_SECONDS, PROBE_SECONDS, SHUN_SECONDS = 5.0, 5.0, 30.0
 """The time between two health checks; the timeout of one; how long a node that failed a request comes last."""

@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
+from solvent.connection.pacing import NOW, due_at
 from solvent.errors import WaitTimedOut
 from solvent.outcomes import bytes_of_hex
-from solvent.pacing import NOW, due_at
 from solvent.runtime.block import Header
 from solvent.runtime.codec import decode
 from solvent.runtime.errors import SolventError

@@ -9,9 +9,9 @@ from typing import Any
 
 from cachetools import FIFOCache
 
+from solvent.connection.pacing import NOW, due_at
 from solvent.errors import RpcFailed
 from solvent.outcomes import Outcome, bytes_of_hex, read_outcome
-from solvent.pacing import NOW, due_at
 from solvent.runtime.block import Header, header_hash
 
 MAX_CACHED_PARENTS, MAX_CACHED_BLOCKS = 4096, 32

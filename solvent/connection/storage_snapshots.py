@@ -16,8 +16,8 @@ from typing import Any
 
 from cachetools import FIFOCache
 
+from solvent.connection.pacing import NOW, due_at
 from solvent.outcomes import bytes_of_hex
-from solvent.pacing import NOW, due_at
 from solvent.runtime.state import PREFIX_BYTES
 
 MAX_KEYS_PER_CALL, MAX_SNAPSHOTS = 1000, 4

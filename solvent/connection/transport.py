@@ -8,11 +8,11 @@ from typing import Any, TypeVar
 
 import httpx
 
-from solvent.block_hashes import parse_join_hash
 from solvent.connection.endpoint import Call, Endpoint, to_http_url
 from solvent.connection.failover import Failover
 from solvent.connection.observing import on_answer
 from solvent.errors import START_A_CHAIN, BadArgument, NodeUnreachable, RateLimited, RpcFailed
+from solvent.text.block_hashes import parse_join_hash
 
 T = TypeVar("T")
 

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 import httpx
 
+from solvent.connection.pacing import NOW, DeadlineLock, due_at
 from solvent.connection.transport import Transport
 from solvent.errors import (
     BadAnswer,
@@ -26,7 +27,6 @@ from solvent.outcomes import (
     convert_units,
     hex_of_bytes,
 )
-from solvent.pacing import NOW, DeadlineLock, due_at
 from solvent.runtime.block import (
     Call,
     Extrinsic,

@@ -6,7 +6,7 @@ import os
 from functools import cache
 from pathlib import Path
 
-from solvent.terminal import get_logger
+from solvent.text.terminal import get_logger
 
 logger = get_logger("solvent.places")
 

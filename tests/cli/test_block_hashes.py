@@ -12,7 +12,7 @@ from solvent.cli.client import rpc
 from solvent.cli.output import BLOCK_HASH
 from solvent.client import Client
 from solvent.errors import BadArgument
-from solvent.known_networks import GENESIS_VARIABLE, read_given_hash
+from solvent.reads.known_networks import GENESIS_VARIABLE, read_given_hash
 
 HASH = bytes(range(32))
 

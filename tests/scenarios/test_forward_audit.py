@@ -11,7 +11,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskTerms
-from solvent.default_bonds import DEFAULT_BONDS
+from solvent.extrinsics.default_bonds import DEFAULT_BONDS
 from solvent.ml.workers.audit import replaying
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing
 from solvent.runtime.pallets import disputes, proofs, system, tasks, workers

@@ -12,18 +12,9 @@ from typing import Any, cast
 
 import pytest
 
-from solvent import proven
 from solvent.client import Client, Outcome
 from solvent.errors import BadAnswer, NotFinalized, StaleHead, UnknownNetwork
 from solvent.keys import ProxySeed
-from solvent.known_networks import (
-    KnownNetwork,
-    confirm_network,
-    forget_network,
-    locate_record,
-    recall_networks,
-    remember_network,
-)
 from solvent.ml.privacy.keys import public_keys, seal_keys, tag_key
 from solvent.ml.submitter.accounting.budget import Budget
 from solvent.ml.submitter.accounting.payment_record import TaskSender
@@ -59,6 +50,15 @@ from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.node.config import development_genesis
 from solvent.node.networks import compute_genesis_hash
+from solvent.reads import proven
+from solvent.reads.known_networks import (
+    KnownNetwork,
+    confirm_network,
+    forget_network,
+    locate_record,
+    recall_networks,
+    remember_network,
+)
 from solvent.runtime.block import Extrinsic
 from solvent.runtime.codec import Record, decode, replace
 from solvent.runtime.crypto import public_key, to_ss58

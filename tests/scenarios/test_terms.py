@@ -11,7 +11,7 @@ import pytest
 from solvent.amounts import format_amount
 from solvent.cli.worker.status import read_eligibilities
 from solvent.client import Client
-from solvent.default_bonds import DEFAULT_BONDS
+from solvent.extrinsics.default_bonds import DEFAULT_BONDS
 from solvent.ml.submitter.matching.market import find_obstacle
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, explain_allowlist_shortage
 from solvent.ml.workers.registration import Offer

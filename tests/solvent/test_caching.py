@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from solvent import caching
-from solvent.caching import CachingClient, last_known
 from solvent.client import Client, NodeUnreachable
 from solvent.connection import storage_snapshots
+from solvent.reads import caching
+from solvent.reads.caching import CachingClient, last_known
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, system
 from tests.support.front import Front, in_front_of

@@ -12,7 +12,9 @@ import pytest
 
 from solvent.client import Client
 from solvent.errors import BadArgument, UnknownNetwork
-from solvent.known_networks import (
+from solvent.node.config import development_genesis
+from solvent.node.networks import compute_genesis_hash, local_genesis, six_genesis
+from solvent.reads.known_networks import (
     KnownNetwork,
     confirm_network,
     forget_network,
@@ -21,9 +23,7 @@ from solvent.known_networks import (
     remember_network,
     reset_network,
 )
-from solvent.node.config import development_genesis
-from solvent.node.networks import compute_genesis_hash, local_genesis, six_genesis
-from solvent.proven import Prover, note_network, require_named_network
+from solvent.reads.proven import Prover, note_network, require_named_network
 from solvent.runtime.genesis import build_genesis
 from solvent.runtime.pallets import system
 

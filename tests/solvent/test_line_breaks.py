@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from solvent.terminal import LINE_WIDTH, break_lines
+from solvent.text.terminal import LINE_WIDTH, break_lines
 from tests.support.printed import join_lines
 
 

@@ -12,7 +12,7 @@ import pytest
 from solvent.cli.output import Printer, Styled
 from solvent.connection.endpoint import logger
 from solvent.errors import RpcFailed
-from solvent.terminal import printable, printable_json, printable_message
+from solvent.text.terminal import printable, printable_json, printable_message
 
 BIDIRECTIONAL_CONTROLS = {"LRE", "RLE", "LRO", "RLO", "PDF", "LRI", "RLI", "FSI", "PDI"}
 

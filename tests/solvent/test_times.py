@@ -2,7 +2,7 @@
 
 import pytest
 
-from solvent.times import show_duration, show_estimate
+from solvent.text.times import show_duration, show_estimate
 
 
 @pytest.mark.parametrize(

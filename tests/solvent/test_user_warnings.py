@@ -6,7 +6,7 @@ import pytest
 
 MODULE = """
 from contextlib import contextmanager
-from solvent.user_warnings import warn_user
+from solvent.text.user_warnings import warn_user
 
 @contextmanager
 def decorator():

@@ -15,7 +15,7 @@ from torch import nn
 
 import solvent
 from solvent.certificates import Verified
-from solvent.interception import NO_NODE
+from solvent.connection.interception import NO_NODE
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.runtime.crypto import to_ss58
 from tests.solvent.certificates.chains import SOLVER, VERIFIER

@@ -4,5 +4,5 @@ from __future__ import annotations
 
 
 def join_lines(printed: str) -> str:
-    """Undo `solvent.terminal.break_lines`, so that each message is one line."""
+    """Undo `solvent.text.terminal.break_lines`, so that each message is one line."""
     return printed.replace("\n  ", " ")

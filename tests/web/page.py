@@ -12,7 +12,7 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.wait import WebDriverWait
 
-from solvent.terminal import printable
+from solvent.text.terminal import printable
 from tests.web.folders import Inputs
 
 PATIENCE_SECONDS = 600

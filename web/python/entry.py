@@ -14,7 +14,7 @@ from solvent.cli.verification import FILE_HINT, TITLES, Verification, list_furth
 from solvent.ml.certificates.reader_base import suggest_base
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.progress import Progress, reporting
-from solvent.terminal import printable
+from solvent.text.terminal import printable
 from web.python.causes import find_cause, list_doubts
 
 if TYPE_CHECKING:

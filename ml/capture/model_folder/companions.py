@@ -29,7 +29,7 @@ from solvent.ml.capture.model_folder.saving import find_saver, list_modules, lis
 from solvent.ml.patching import assigning_by_setattr, assigning_items, do_nothing
 from solvent.ml.training.saved_models.companions import MAX_COMPANION_BYTES, pack_companions, read_companions, sha256_of
 from solvent.runtime.commitments import tensor_root
-from solvent.user_warnings import warn_user
+from solvent.text.user_warnings import warn_user
 
 SIDES = ("padding_side", "truncation_side")
 SETTINGS_FILES = ("tokenizer_config.json", "processor_config.json")

@@ -11,7 +11,7 @@ from typing import Any
 import torch
 from torch import nn
 
-from solvent.interception import TrainArguments
+from solvent.connection.interception import TrainArguments
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.evaluation.config import is_trainer
 from solvent.ml.capture.evaluation.programs import list_tensors

@@ -15,7 +15,7 @@ from solvent.certificates.claims import TRAINING, WEIGHTS, Standing
 from solvent.certificates.evidence import count
 from solvent.certificates.findings import Findings
 from solvent.certificates.standings import has_training
-from solvent.interception import StandIn, TrainArguments
+from solvent.connection.interception import StandIn, TrainArguments
 from solvent.ml.capture.evaluation.config import EvaluationConfig, is_trainer
 from solvent.ml.capture.evaluation.task_files import EvaluationFile, from_built
 from solvent.ml.capture.user_step.four_bit_layers import exposing_scales

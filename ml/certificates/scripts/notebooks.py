@@ -20,7 +20,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.ml.patching import assigning_by_setattr, do_nothing
-from solvent.text_files import UnreadableFile, read_text_file
+from solvent.text.files import UnreadableFile, read_text_file
 
 if TYPE_CHECKING:
     from solvent.ml.certificates.scripts.cells import Cell

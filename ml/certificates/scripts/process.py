@@ -17,15 +17,15 @@ from typing import Any
 
 import torch
 
+from solvent.connection.interception import NO_NODE, Intercepted, StandIn, standing_in
 from solvent.development import URL_VARIABLE
-from solvent.interception import NO_NODE, Intercepted, StandIn, standing_in
 from solvent.ml.capture.host.source_lines import describe_error
 from solvent.ml.capture.host.threads import using_threads
 from solvent.ml.certificates.scripts.notebooks import Notebook
 from solvent.ml.certificates.scripts.working_folder import anchor_arguments
 from solvent.ml.patching import assigning, do_nothing
 from solvent.ml.samples.recording import seeded
-from solvent.text_files import UnreadableFile
+from solvent.text.files import UnreadableFile
 
 STDOUT = 1
 STDERR = 2

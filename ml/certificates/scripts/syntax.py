@@ -10,7 +10,7 @@ from pathlib import Path
 
 from solvent.ml.capture.frontends.task_syntax import may_define_build
 from solvent.ml.certificates.scripts.notebooks import Notebook, is_notebook
-from solvent.text_files import UnreadableFile
+from solvent.text.files import UnreadableFile
 
 CALLS = ("train", "evaluate", "dev", "SolventLM")
 UNORDERED = ("set", "frozenset", "hash", "listdir", "scandir", "walk", "glob", "iglob", "rglob", "iterdir")

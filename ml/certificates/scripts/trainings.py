@@ -19,8 +19,8 @@ from solvent.certificates import Verified
 from solvent.certificates.evidence import show_hash
 from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.standings import has_training
+from solvent.connection.interception import TrainArguments
 from solvent.formats.half_precision import find_halves
-from solvent.interception import TrainArguments
 from solvent.ml.certificates.differences import SCRIPT, Comparison, find_environment
 from solvent.ml.certificates.folder_tensors import map_model
 from solvent.ml.certificates.inputs import compare_training, object_to_seed, read_base

@@ -20,7 +20,7 @@ from solvent.ml.submitter import migrations
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.proven import require_proven
+from solvent.reads.proven import require_proven
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
 

@@ -11,7 +11,7 @@ from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.accounting.task_names import genesis_of, read_notes
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.request import Request
-from solvent.proven import is_development_chain
+from solvent.reads.proven import is_development_chain
 
 
 def with_consent(request: Request, public: bool) -> Request:

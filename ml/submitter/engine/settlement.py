@@ -21,7 +21,7 @@ from solvent.ml.submitter.retry import log
 from solvent.ml.submitter.tasks.results import find_end, read_end
 from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.snapshots import poll_task, take_snapshot
-from solvent.proven import read_confirmed
+from solvent.reads.proven import read_confirmed
 from solvent.runtime.pallets import tasks
 
 UNSAVED = (

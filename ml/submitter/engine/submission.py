@@ -35,8 +35,8 @@ from solvent.ml.submitter.tasks.private_tasks import (
 from solvent.ml.submitter.tasks.results import locate_end
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import locate
-from solvent.proven import note_network, require_expected_network, require_named_network
 from solvent.proxies import batch_all
+from solvent.reads.proven import note_network, require_expected_network, require_named_network
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import blobs, system, tasks

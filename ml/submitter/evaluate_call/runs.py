@@ -45,7 +45,7 @@ from solvent.ml.training.proof import state_layout
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 PUBLIC = "The rows, their labels and the weights become public."
 PRIVATE = "You choose the workers of a private evaluation, so its score convinces others less."

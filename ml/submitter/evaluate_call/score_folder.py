@@ -33,7 +33,7 @@ from solvent.ml.training.saved_models.model_folder import write_model_folder
 from solvent.ml.training.saved_models.suggestion import describe_verification
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.errors import SolventError
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 
 @dataclass(frozen=True)

@@ -21,9 +21,9 @@ from solvent.certificates.evidence import count
 from solvent.certificates.metrics import show_metrics
 from solvent.certificates.scores import DATASET_NAME, UNNAMED, name_statement
 from solvent.client import Client
+from solvent.connection.interception import get_stand_in
 from solvent.development import describe_interruption
 from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
-from solvent.interception import get_stand_in
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, list_trainer_differences
 from solvent.ml.capture.host.child_process import may_compare
@@ -74,8 +74,8 @@ from solvent.ml.training.tensors import Tensors, layout_of
 from solvent.runtime.pallets import tasks
 from solvent.runtime.trees import root_of_joined
 from solvent.runtime.vm.job import DataSource
-from solvent.terminal import print_line
-from solvent.user_warnings import warn_user
+from solvent.text.terminal import print_line
+from solvent.text.user_warnings import warn_user
 
 LOCAL_SEED = 0
 """An evaluation draws no random number, and has a fixed order. So its seed only enters its id."""

@@ -40,8 +40,8 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import TaskSpec, compute_task_id, segment_job
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.schedule import Schedule, compute_schedule, prefers_recomputation
-from solvent.terminal import print_line
-from solvent.user_warnings import warn_user
+from solvent.text.terminal import print_line
+from solvent.text.user_warnings import warn_user
 
 SAVE_SECONDS = 60.0
 """The seconds of training between two saved states, at least."""

@@ -17,7 +17,7 @@ from solvent.runtime.pallets.tasks import Assurance, Estimate, Options, TaskSpec
 from solvent.runtime.pallets.tasks.assurance import compute_deterred_value
 from solvent.runtime.pallets.tasks.pricing import coverage_of
 from solvent.runtime.pallets.tasks.stakes import detection_of_one
-from solvent.times import show_estimate
+from solvent.text.times import show_estimate
 
 FROZEN_CONDITION = (
     "The frozen weights are too large to be demanded from the solver. So the audit needs them from their hub, your URL "

@@ -36,7 +36,7 @@ from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.training.transfers import save_state_file
 from solvent.ml.training.uncached_files import map_uncached
 from solvent.ml.training.weights.mapped_blobs import checked_in
-from solvent.proven import read_confirmed
+from solvent.reads.proven import read_confirmed
 from solvent.runtime import codec
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import proofs

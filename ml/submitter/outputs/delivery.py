@@ -43,7 +43,7 @@ from solvent.ml.workers.inputs.frozen_tensors import read_placed_layout
 from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.service.session import CallFailed, Session, read_options
 from solvent.ml.workers.telemetry.event_log import EventLog
-from solvent.proven import read_task
+from solvent.reads.proven import read_task
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
 from solvent.runtime.errors import SolventError

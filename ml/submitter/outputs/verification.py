@@ -24,7 +24,7 @@ from solvent.ml.workers.inputs.private_tasks import find_readers
 from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.whistleblower import Whistleblower
-from solvent.proven import read_task
+from solvent.reads.proven import read_task
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.proofs import Board, Proof

@@ -31,7 +31,7 @@ from solvent.ml.training.weights.base_files import TensorIdentity
 from solvent.ml.training.weights.hub_cache import list_snapshots, search_snapshot
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets.tasks import TaskSpec
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 CONSENT = "include_data=True or --include-data"
 Warn = Callable[[str], None]

@@ -10,9 +10,9 @@ from solvent.client import Client
 from solvent.machine.atomic_files import write_atomically
 from solvent.machine.directories import data_path
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.proven import is_development_chain
+from solvent.reads.proven import is_development_chain
 from solvent.runtime.crypto import to_ss58
-from solvent.text_files import read_text_file
+from solvent.text.files import read_text_file
 
 
 def require_known_owner(client: Client, group: str, owner: bytes, submitter: bytes) -> None:

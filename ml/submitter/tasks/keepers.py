@@ -12,7 +12,7 @@ from solvent.ml.submitter.retry import Waiting
 from solvent.runtime.pallets import blobs, system, tasks
 from solvent.runtime.pallets.tasks.storage import EXPIRED, POOLED, PROFILING
 from solvent.runtime.parameters import week_blocks
-from solvent.times import show_duration
+from solvent.text.times import show_duration
 
 STAY_FOR_MODEL = (
     "Keep this machine and its node on until you have the model: this task was submitted before runtime version 8, so "

@@ -21,13 +21,13 @@ from solvent.ml.submitter.tasks.private_tasks import (
     read_group,
     require_readers,
 )
-from solvent.proven import measure_clock, read_proven, require_proven
+from solvent.reads.proven import measure_clock, read_proven, require_proven
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import caps, groups, proofs, tasks, workers
 from solvent.runtime.pallets.groups.storage import MAXIMUM_KEYS
 from solvent.runtime.pallets.proofs.storage import REPLACED
-from solvent.terminal import get_logger
+from solvent.text.terminal import get_logger
 
 TRIES = 60
 """How often a rotation is tried while another one is in the mempool."""

@@ -24,7 +24,7 @@ from solvent.runtime.pallets.tasks import EXACT, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.job import DataSource
-from solvent.user_warnings import warn_user
+from solvent.text.user_warnings import warn_user
 
 
 class LocalResult(NamedTuple):

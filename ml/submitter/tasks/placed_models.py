@@ -9,7 +9,7 @@ from solvent.ml.submitter.tasks.private_tasks import kept_keys
 from solvent.runtime.commitments import state_tree, tensor_bytes
 from solvent.runtime.pallets import blobs, disputes, system, tasks
 from solvent.runtime.parameters import week_blocks
-from solvent.times import show_duration
+from solvent.text.times import show_duration
 
 if TYPE_CHECKING:
     from solvent.formats.state_files import Elsewhere

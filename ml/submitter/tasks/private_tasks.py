@@ -3,7 +3,7 @@
 The plain keys are in `keys_folder`, which should be backed up. They are also on chain, encrypted for the submitter and
 the workers, so `restore_keys` can recover them. `solvent.ml.submitter.tasks.key_rotation` replaces them.
 
-Whatever decides who gets a key is read with `solvent.proven`, since the node could name itself.
+Whatever decides who gets a key is read with `solvent.reads.proven`, since the node could name itself.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.matching.worker_snapshot import read_overdue_leases
 from solvent.ml.submitter.tasks.group_owners import require_known_owner
 from solvent.ml.submitter.tasks.task_files import tasks_folder
-from solvent.proven import measure_clock, read_proven, require_named_network
 from solvent.proxies import get_worker_key
+from solvent.reads.proven import measure_clock, read_proven, require_named_network
 from solvent.runtime.crypto import KeyFormatError, from_ss58, to_ss58
 from solvent.runtime.pallets import caps, groups, workers
 from solvent.runtime.pallets.tasks.private import PRIVATE_SINCE
 from solvent.runtime.pallets.workers.consent import takes_private
-from solvent.text_files import UnreadableFile, read_text_file
+from solvent.text.files import UnreadableFile, read_text_file
 
 if TYPE_CHECKING:
     from solvent.ml.privacy.blobs import PlainBlobs

@@ -25,12 +25,12 @@ from solvent.ml.submitter.tasks.private_tasks import readable_blobs
 from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle, remember_delivered
-from solvent.proven import read_confirmed, read_finalized
+from solvent.reads.proven import read_confirmed, read_finalized
 from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED, SETTLED
-from solvent.user_warnings import warn_user
+from solvent.text.user_warnings import warn_user
 
 if TYPE_CHECKING:
     import numpy as np
@@ -406,7 +406,7 @@ def find_end(client: Client, task_id: bytes, waits: bool = True) -> End | None:
     """Return the proven end of a task's current proof, settled or not; None if it has no proof.
 
     :param waits: whether to wait until the latest change is final. Otherwise there is no end until then.
-    :raises ClientError: as `solvent.proven.read_proven` does.
+    :raises ClientError: as `solvent.reads.proven.read_proven` does.
     """
     read = partial(read_end, task_id=task_id)
     if waits:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from solvent.client import Client
 from solvent.errors import RpcFailed
-from solvent.times import show_estimate, show_moment
+from solvent.text.times import show_estimate, show_moment
 
 
 @dataclass(frozen=True)

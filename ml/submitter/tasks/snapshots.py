@@ -9,7 +9,6 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from solvent.caching import CachingClient
 from solvent.client import Client
 from solvent.errors import BlobFailed, UnknownTask
 from solvent.formats.evaluation_format import is_evaluation
@@ -28,7 +27,8 @@ from solvent.ml.submitter.tasks.keepers import AbsenceAdvice, MissingReceipts, r
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch
 from solvent.ml.submitter.tasks.silences import Silence, fetch_silences
 from solvent.ml.training.updates import ENDS, find_update_ends
-from solvent.proven import require_proven
+from solvent.reads.caching import CachingClient
+from solvent.reads.proven import require_proven
 from solvent.runtime.crypto import from_ss58
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks, workers
 from solvent.runtime.pallets.profiles import Finding

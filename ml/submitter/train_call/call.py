@@ -76,7 +76,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.differences import Difference, Kind
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 SEED_HOLDS = (
     "The training {name!r} was begun with {earlier}, and that holds: this call's seed {ours} is not used. A new `name` "

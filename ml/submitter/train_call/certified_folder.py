@@ -34,7 +34,7 @@ from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
 from solvent.ml.training.saved_models.suggestion import describe_verification
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.errors import SolventError
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 UNCERTIFIABLE = (
     "no settled task has the weights that it ends with; a callback may have changed them, or they are from the middle "

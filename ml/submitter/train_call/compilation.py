@@ -25,7 +25,7 @@ from solvent.ml.submitter.train_call.user_objects import UserObjects, build_plac
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.weights.start_weights import find_drawn, find_untouched
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 NOTHING_FRESH = (
     "`reinitialize=True` finds no trainable weights that still have the values which PyTorch drew for their layers. "

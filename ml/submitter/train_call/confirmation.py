@@ -19,7 +19,7 @@ from solvent.ml.submitter.tasks.private_tasks import Allowlist, describe_readers
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.updates import RECORDED
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 LARGE_UPLOAD = 1_000_000
 """The bytes of fresh weights from which the price names the way to spare their upload."""

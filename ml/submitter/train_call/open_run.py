@@ -47,7 +47,7 @@ from solvent.ml.training.differences import Kind
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.names import is_name
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scalars_root")
 """The fields of a spec that follow from its bundle. Two specs that agree in them need the same uploads."""

@@ -26,8 +26,8 @@ from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.differences import Difference, Kind
-from solvent.terminal import print_line
-from solvent.user_warnings import warn_user
+from solvent.text.terminal import print_line
+from solvent.text.user_warnings import warn_user
 
 Metrics = Mapping[str, Callable[..., Any]]
 

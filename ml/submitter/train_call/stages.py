@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Any
 
-from solvent.interception import TrainArguments
+from solvent.connection.interception import TrainArguments
 from solvent.ml.capture.host.frame_stack import with_large_frame_stack
 from solvent.ml.capture.validate.final_probe import describe_final_difference
 from solvent.ml.submitter.acceptance import require_accepted

@@ -32,8 +32,8 @@ from solvent.ml.training.agreement import describe_training
 from solvent.ml.training.bundle import Bundle, BundleRecord
 from solvent.ml.training.datasets.data import Dataset
 from solvent.runtime.commitments import tensor_root
-from solvent.terminal import print_line
-from solvent.user_warnings import warn_user
+from solvent.text.terminal import print_line
+from solvent.text.user_warnings import warn_user
 
 METRICS_BATCH_SIZE = 250
 """The batch size with which metrics are evaluated."""

@@ -57,7 +57,7 @@ from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 from solvent.runtime.vm.check import decode_program
-from solvent.user_warnings import warn_user
+from solvent.text.user_warnings import warn_user
 
 OWN_FILES = (*WEIGHTS_FILES, *CONFIG_FILES, CARD_FILE, CERTIFICATE_FILE, SCALARS_FILE)
 """The paths that no file from a bundle's companions may take."""

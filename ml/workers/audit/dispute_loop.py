@@ -16,7 +16,7 @@ from typing import Protocol
 from solvent.ml.workers.inputs.private_tasks import is_opened
 from solvent.ml.workers.service.agenda import do_all
 from solvent.ml.workers.service.session import Session
-from solvent.proven import require_proven
+from solvent.reads.proven import require_proven
 from solvent.runtime.block import Header, header_hash
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.dispute.bounds import ROOT_PHASES

@@ -20,7 +20,6 @@ from functools import partial
 
 import numpy as np
 
-from solvent.caching import CachingClient
 from solvent.client import BadAnswer, BlobFailed, SubmissionRefused
 from solvent.connection.blobs import limit_downloads
 from solvent.errors import ExtrinsicExpired, FetchFailed, WaitTimedOut
@@ -41,7 +40,8 @@ from solvent.ml.workers.inputs.private_tasks import blobs_of, find_keys
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.service.agenda import do_all
 from solvent.ml.workers.service.session import CallFailed, Session, is_owed_by_verifiers
-from solvent.proven import require_proven
+from solvent.reads.caching import CachingClient
+from solvent.reads.proven import require_proven
 from solvent.runtime.commitments import chunk_count, state_tree, tensor_bytes
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError

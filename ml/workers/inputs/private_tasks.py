@@ -9,7 +9,7 @@ worker knows of a private task from serving another:
 3. That folder's key file names the owner. The folder serves no other task that comes to have the same id.
 
 Nor is the node trusted. Specs and programs are checked by their hashes. These are acted on only once a finalized block
-proves them (`solvent.proven`), since an invented one would make the worker publish plaintext:
+proves them (`solvent.reads.proven`), since an invented one would make the worker publish plaintext:
 
 - a task's readers and owner, or the node could invent a task with copied boxes;
 - its proof, or the node could choose the states that are replayed on the samples;
@@ -34,7 +34,7 @@ from solvent.ml.workers.inputs.accepted_jobs import has_accepted
 from solvent.ml.workers.resources.limits import BLOBS, CannotRun
 from solvent.ml.workers.resources.task_folders import KEY_FILE
 from solvent.ml.workers.service.session import Session
-from solvent.proven import is_development_chain, require_named_network, require_proven
+from solvent.reads.proven import is_development_chain, require_named_network, require_proven
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups, proofs
 from solvent.runtime.pallets.proofs import Proof

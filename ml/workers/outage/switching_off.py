@@ -13,7 +13,7 @@ from solvent.client import PAGE, Client
 from solvent.ml.workers.outage.obligations import WHISTLEBLOWER, Obligation, list_obligations
 from solvent.runtime.pallets import system, timestamp, workers
 from solvent.runtime.state import State
-from solvent.times import show_duration
+from solvent.text.times import show_duration
 
 ROLES = (*workers.ROLES, WHISTLEBLOWER)
 STALE_SECONDS = 120.0

@@ -9,12 +9,12 @@ from math import inf
 from typing import NamedTuple
 
 from solvent.client import NodeUnreachable
+from solvent.connection.pacing import due_at
 from solvent.ml.training.cancellation import ReplayCancelled, cancelling_if
 from solvent.ml.workers.duties import Duty
 from solvent.ml.workers.proved_task import TaskEntry
 from solvent.ml.workers.service.jobs import Jobs, Work
 from solvent.ml.workers.service.session import Session
-from solvent.pacing import due_at
 from solvent.runtime.pallets.tasks import Task
 
 

@@ -122,7 +122,9 @@ class ThreadedJobs:
         if task_id in self._running or (heavy and self.heavy >= self.limit):
             return False
         self._awaited = was_awaited
-        inherit = copy_context().run  # the job's calls get the deadline that `solvent.pacing.due_at` has set here
+        inherit = (
+            copy_context().run
+        )  # the job's calls get the deadline that `solvent.connection.pacing.due_at` has set here
         thread = threading.Thread(
             target=inherit, args=(self._do, task_id, work), name=f"task {task_id.hex()[:8]}", daemon=True
         )

@@ -16,7 +16,6 @@ from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from typing import Any
 
-from solvent.caching import CachingClient
 from solvent.client import ClientError, RateLimited, RpcFailed
 from solvent.connection.endpoint import logger
 from solvent.connection.failover import NO_PEERS, STALLED, SYNCING, UNREACHABLE, Health, check_health
@@ -27,6 +26,7 @@ from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.ml.workers.telemetry.fines import UNKNOWN, Fine, read_fines
 from solvent.ml.workers.telemetry.status_file import STATUS_FILE, WRITE_SECONDS, Obstacle, read_status
+from solvent.reads.caching import CachingClient
 
 RATE_LIMITED = "rate_limited"
 REFUSED = "refused"

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
+from solvent.connection.pacing import due_at
 from solvent.ml.workers.duties import URGENT
 from solvent.ml.workers.service.session import Session
-from solvent.pacing import due_at
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.workers import presence
 

@@ -20,7 +20,6 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Protocol
 
-from solvent.caching import CachingClient
 from solvent.client import Client, ClientError
 from solvent.ml.training.checkpoints.store import checkpoint_name
 from solvent.ml.workers.resources.limits import BLOBS, Reservations
@@ -34,6 +33,7 @@ from solvent.ml.workers.resources.task_folders import (
 from solvent.ml.workers.service.jobs import Jobs, ThreadedJobs
 from solvent.ml.workers.service.wakeups import WakeTimer
 from solvent.ml.workers.telemetry.event_log import EventLog
+from solvent.reads.caching import CachingClient
 from solvent.runtime.pallets import disputes, proofs, tasks, workers
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.storage import LIVE, OVER, SETTLED

@@ -16,7 +16,6 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, Protocol
 
-from solvent.caching import CachingClient
 from solvent.client import ExtrinsicExpired, NodeUnreachable, Outcome, SubmissionRefused, WaitTimedOut
 from solvent.connection.outdated_runtime import describe_outdated_runtime
 from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
@@ -34,7 +33,8 @@ from solvent.ml.workers.service.wakeups import Notifications, WakeTimer
 from solvent.ml.workers.telemetry.event_log import EventLog, format_error
 from solvent.ml.workers.telemetry.metrics import Metrics, PendingCall
 from solvent.outcomes import describe_failure
-from solvent.proven import note_network
+from solvent.reads.caching import CachingClient
+from solvent.reads.proven import note_network
 from solvent.runtime import registry
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record

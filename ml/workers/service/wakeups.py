@@ -13,11 +13,11 @@ from collections.abc import Callable, Collection, Iterable
 from math import inf
 from typing import Any
 
-from solvent.caching import CachingClient
 from solvent.client import Client, ClientError
+from solvent.connection.pacing import NOW, due_at
 from solvent.extrinsics.balance_checks import Reader
 from solvent.outcomes import bytes_of_hex
-from solvent.pacing import NOW, due_at
+from solvent.reads.caching import CachingClient
 from solvent.runtime.pallets import (
     blobs,
     disputes,

@@ -16,7 +16,7 @@ from typing import IO
 
 from solvent.errors import InsufficientBalance
 from solvent.ml.workers.telemetry.messages import describe
-from solvent.terminal import printable_json, printable_message
+from solvent.text.terminal import printable_json, printable_message
 
 Field = str | int | float | bool | None | list[int] | list[str]
 

@@ -12,7 +12,7 @@ from solvent.ml.workers.inputs.private_tasks import can_read
 from solvent.ml.workers.proved_task import TaskEntry
 from solvent.ml.workers.service.agenda import do_first
 from solvent.ml.workers.service.session import Session
-from solvent.proven import read_task
+from solvent.reads.proven import read_task
 from solvent.runtime.pallets import profiles, tasks
 from solvent.runtime.pallets.profiles import Finding, Profile, ProfileKey
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT

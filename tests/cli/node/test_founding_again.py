@@ -12,8 +12,8 @@ from solvent.cli.node.testnet import Member, arguments_of, write_network
 from solvent.cli.ports import reserve_port
 from solvent.cli.processes import ChildProcesses
 from solvent.client import Client
-from solvent.known_networks import KnownNetwork, recall_networks, remember_network
-from solvent.proven import require_named_network
+from solvent.reads.known_networks import KnownNetwork, recall_networks, remember_network
+from solvent.reads.proven import require_named_network
 
 OLD = KnownNetwork(bytes(32))
 

@@ -16,13 +16,13 @@ from typing import Any
 
 import pytest
 
-from solvent import caching, pacing
-from solvent.caching import CachingClient
 from solvent.chain.pool import PoolLimits
 from solvent.cli.worker.metrics import WorkerCollector
 from solvent.cli.worker.obstacles import read_processes
 from solvent.cli.worker.status import print_status, status_document
 from solvent.client import Client, NodeUnreachable
+from solvent.connection import pacing
+from solvent.connection.pacing import Pacer
 from solvent.ml.adversaries.cheats import solver_strategy
 from solvent.ml.workers.registration import Offer, refresh_registration
 from solvent.ml.workers.service import monitor as monitors
@@ -38,7 +38,8 @@ from solvent.ml.workers.telemetry.status_file import STATUS_FILE, read_status
 from solvent.ml.workers.verifier import Verifier
 from solvent.node.config import development_genesis
 from solvent.node.service import Node
-from solvent.pacing import Pacer
+from solvent.reads import caching
+from solvent.reads.caching import CachingClient
 from solvent.rpc.transport.connections import ConnectionLimiter
 from solvent.runtime import executive
 from solvent.runtime.codec import encode, replace

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from solvent.interception import StandIn
+from solvent.connection.interception import StandIn
 from solvent.ml.certificates.scripts.notebooks import Notebook
 from solvent.ml.certificates.scripts.process import run_script
-from solvent.text_files import UnreadableFile
+from solvent.text.files import UnreadableFile
 from tests.solvent.certificates.scripts import write_notebook
 
 NOTEBOOKS = [

@@ -8,10 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from solvent import pacing
 from solvent.client import Client, RateLimited
+from solvent.connection import pacing
+from solvent.connection.pacing import DeadlineLock, Pacer, due_at
 from solvent.node.service import Node
-from solvent.pacing import DeadlineLock, Pacer, due_at
 from solvent.rpc.transport.connections import ConnectionLimiter
 from solvent.rpc.transport.settings import RpcLimits
 from solvent.runtime.crypto import derive_seed

@@ -14,7 +14,7 @@ from typing import Any
 from torch.optim import Optimizer
 
 from solvent.ml.patching import assigning
-from solvent.user_warnings import warn_user
+from solvent.text.user_warnings import warn_user
 
 NOT_SAVED = (
     "{name} did not write its last checkpoint, which falls in the middle of a task. With save_top_k=-1, a task ends at "

@@ -72,7 +72,7 @@ from solvent.ml.patching import restore
 from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recorder, Recording, seeded
 from solvent.runtime.errors import SolventError
-from solvent.user_warnings import warn_user
+from solvent.text.user_warnings import warn_user
 
 Advance = Callable[[int], Sequence[float]]
 """Trains up to an update, loads the weights, and returns the loss of each update since the last call."""

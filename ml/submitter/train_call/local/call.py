@@ -66,7 +66,7 @@ from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 UNSEEDED = (
     "The script sets no seed, so each run trains another model, and an interrupted one starts again. Call "

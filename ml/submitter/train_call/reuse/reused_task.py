@@ -19,7 +19,7 @@ from solvent.ml.submitter.train_call.reuse.stored_tasks import (
 from solvent.ml.submitter.train_call.user_objects import warn_of_difference
 from solvent.ml.training.weights.start_weights import find_drawn
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 OTHER_WEIGHTS = "It started from other initial weights; another `name` trains again from the current ones."
 UNSEEDED = (

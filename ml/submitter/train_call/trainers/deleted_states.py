@@ -16,7 +16,7 @@ from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 GONE = "the weights after part {part:,} of {name!r}, which an earlier call did not keep and no node serves"
 REMEDY = "repeat the script as it was"

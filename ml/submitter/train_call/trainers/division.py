@@ -38,7 +38,7 @@ from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.vm.gas import gas_units
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 PART_GAS = 200_000_000_000
 """The gas to aim for between added stops: an hour at 55 GFLOP/s. A loop or a part with twice as much is long."""

@@ -36,7 +36,7 @@ from solvent.ml.submitter.plan import CheckpointStops, Finished
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import forget_end
 from solvent.ml.submitter.train_call.model_origin import remember_deleted
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 RECORDS_FILE = "stops.json"
 """The file in a run's folder with the records of its stops. To change them, add a step to `migrations.STOPS`."""

@@ -49,7 +49,7 @@ from solvent.ml.training.tensors import Tensors
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import RETENTION
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 OF_THE_TASK = ("compare", "initial", "matmul", "quick_gelu")
 """The keywords of `solvent.train` that a library's loop leaves open."""

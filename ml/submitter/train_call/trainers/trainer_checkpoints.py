@@ -38,7 +38,7 @@ from solvent.ml.submitter.train_call.reuse.stored_tasks import read_fingerprint,
 from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.ml.training import compiler_version
 from solvent.runtime.errors import SolventError
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 SCRIPT = "script"
 """The journal key of the digests of the script, in a run that began at a checkpoint."""

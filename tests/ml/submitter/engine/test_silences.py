@@ -15,7 +15,7 @@ from solvent.ml.submitter.events import Display, TaskProgress
 from solvent.ml.submitter.tasks.silences import Silence
 from solvent.ml.submitter.tasks.snapshots import SILENCE_BLOCKS, Snapshot, Watcher
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
-from solvent.times import show_moment
+from solvent.text.times import show_moment
 from tests.rpc.absences import NOTICED, draw_worker, silence_worker
 from tests.rpc.state_node import StateNode
 from tests.runtime.market.presence_market import PresenceMarket

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
-from solvent import caching
 from solvent.client import Client
 from solvent.formats.evaluation_format import KEEP
 from solvent.ml.submitter import events
 from solvent.ml.submitter.tasks import snapshots
 from solvent.ml.submitter.tasks.snapshots import Snapshot, Watcher
+from solvent.reads import caching
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import system
 from tests.support.front import in_front_of

@@ -17,8 +17,8 @@ from torch import nn, optim
 
 import solvent
 from solvent.cli.root import solvent as command
+from solvent.connection.interception import NO_NODE, StandIn, standing_in
 from solvent.errors import NodeUnreachable
-from solvent.interception import NO_NODE, StandIn, standing_in
 from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.submitter import Request
 from solvent.ml.submitter.errors import InvalidRequest

@@ -69,7 +69,7 @@ from solvent.ml.capture.user_step.devices import moving_model, on_cpu
 from solvent.ml.patching import assigning, restore
 from solvent.ml.samples.forecast import Expected
 from solvent.runtime.errors import SolventError
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 DATA = ("train_dataloaders", "val_dataloaders", "datamodule")
 """The arguments of ``fit`` that hold the user's data."""

@@ -13,7 +13,7 @@ from solvent.ml.capture.frontends.trainers.libraries.trl_metrics import (
 )
 from solvent.ml.capture.frontends.trainers.step_reports import BatchReports, Reports
 from solvent.ml.training.updates import GRADIENT_NORM
-from solvent.terminal import print_line
+from solvent.text.terminal import print_line
 
 UNAVAILABLE = "These training metrics are unavailable, so they are not logged: {names}."
 TOKEN_TOTAL = "_total_train_tokens"

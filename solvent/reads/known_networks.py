@@ -17,7 +17,6 @@ from hashlib import sha256
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from solvent.block_hashes import parse_block_hash, parse_join_hash
 from solvent.errors import BadArgument
 from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.machine.directories import data_path
@@ -28,8 +27,9 @@ from solvent.runtime.errors import CodecError, SolventError
 from solvent.runtime.finality import TrustedSet
 from solvent.runtime.genesis import build_genesis, parse_genesis
 from solvent.runtime.state import State
-from solvent.terminal import get_logger
-from solvent.text_files import UnreadableFile, read_text_file
+from solvent.text.block_hashes import parse_block_hash, parse_join_hash
+from solvent.text.files import UnreadableFile, read_text_file
+from solvent.text.terminal import get_logger
 
 GENESIS_VARIABLE = "SOLVENT_GENESIS"
 CHECKPOINT_VARIABLE = "SOLVENT_CHECKPOINT"

@@ -14,13 +14,13 @@ from typing import Any, NamedTuple
 from solvent.client import Client
 from solvent.connection.failover import Failover
 from solvent.connection.inclusion import is_unknown_block
+from solvent.connection.pacing import NOW, due_at
 from solvent.connection.storage_snapshots import Snapshots, StorageSnapshot
 from solvent.errors import ClientError, RpcFailed, SubmissionRefused
 from solvent.extrinsics.arguments import NO_KEY, storage_key
 from solvent.extrinsics.outbox import Outbox, Sent
 from solvent.extrinsics.signer import ERA_BLOCKS, Signer, Submitted
 from solvent.outcomes import Outcome, decode_entry
-from solvent.pacing import NOW, due_at
 from solvent.runtime.block import Header, extrinsic_hash, header_hash, sign_extrinsic
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import public_key

@@ -1,8 +1,8 @@
 """Reading results, and what decides who gets a private task's keys or plaintext, without trusting the node.
 
 On a voting network such a value comes from a finalized block, with a proof that leads to the genesis which
-`solvent.known_networks` expects. That genesis alone says whether the chain is a development chain, which is read as
-usual. The node's unproven answers only tell how long to wait for finality.
+`solvent.reads.known_networks` expects. That genesis alone says whether the chain is a development chain, which is read
+as usual. The node's unproven answers only tell how long to wait for finality.
 
 An old block can still have a member or proxy that was removed since. So a value that gives somebody a key needs a
 recent one, by this machine's clock or, if that is ahead, by `measure_clock`.
@@ -32,7 +32,9 @@ from solvent.extrinsics.sending import Sender, resend_if_usurped, send_and_wait
 from solvent.finality.history import fetch_ancestors
 from solvent.finality.known_keys import TRIAL_NETWORKS, has_known_keys
 from solvent.keys import ProxySeed
-from solvent.known_networks import (
+from solvent.light import MAX_AGE_SECONDS, LightClient
+from solvent.outcomes import Outcome, bytes_of_hex, decode_entry, decode_proof, hex_of_bytes
+from solvent.reads.known_networks import (
     CHECKPOINT_VARIABLE,
     GENESIS_VARIABLE,
     KnownNetwork,
@@ -43,15 +45,13 @@ from solvent.known_networks import (
     recall_networks,
     remember_network,
 )
-from solvent.light import MAX_AGE_SECONDS, LightClient
-from solvent.outcomes import Outcome, bytes_of_hex, decode_entry, decode_proof, hex_of_bytes
 from solvent.runtime.block import Header, extrinsics_root, header_hash
 from solvent.runtime.errors import SolventError
 from solvent.runtime.merkle import verify_multiproof
 from solvent.runtime.pallets import system, tasks, timestamp
 from solvent.runtime.parameters import BlockParameters
 from solvent.runtime.state import Map, Value
-from solvent.text_files import UnreadableFile
+from solvent.text.files import UnreadableFile
 
 FINALITY_SECONDS = 120.0
 """How long to wait for a value's block to be finalized."""
