@@ -19,8 +19,8 @@ from solvent.cli.output import fail, print_json, print_table, say
 from solvent.cli.paths import UserPath
 from solvent.cli.stored_files import Stored, find_work_dirs, list_stored, list_unused_downloads
 from solvent.cli.worker_folders import WORKERS, list_worker_folders, locking
+from solvent.ml.local.saved_states import prune_states
 from solvent.ml.submitter.engine.cache_limit import prune_weights
-from solvent.ml.submitter.local.saved_states import prune_states
 from solvent.ml.workers.resources.task_folders import (
     CHECKPOINTS,
     delete_files,

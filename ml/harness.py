@@ -30,6 +30,8 @@ from solvent.certificates.standings import explain_unvouched
 from solvent.certificates.texts import MAX_POSITIONS, Text, Tokens
 from solvent.connection.interception import get_stand_in
 from solvent.formats.evaluation_format import TOKENS
+from solvent.ml.api.train import _connected
+from solvent.ml.backend.scores import order_rows
 from solvent.ml.capture.evaluation.binding import NEXT_TOKENS
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, describe_evaluation
 from solvent.ml.capture.evaluation.rows import TOKEN_IDS
@@ -40,17 +42,15 @@ from solvent.ml.certificates.score_programs import has_data, require_program
 from solvent.ml.certificates.verifying import verify_by_replay
 from solvent.ml.generation.confirming import Texts, generate_texts
 from solvent.ml.generation.prompts import Prompt, build_prompt, validate_positions
+from solvent.ml.local.terms import read_device
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.accounting.task_names import TASK_ID
 from solvent.ml.submitter.engine.publication import require_consent_unless_resumable, with_consent
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.evaluate_call.results import order_rows
 from solvent.ml.submitter.evaluate_call.runs import Payment
-from solvent.ml.submitter.evaluate_call.stages import open_folder, run_evaluations, run_local_evaluations
 from solvent.ml.submitter.inputs.start_state import FRESH
-from solvent.ml.submitter.local.terms import read_device
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
-from solvent.ml.submitter.train import _connected
+from solvent.ml.train.evaluation import open_folder, run_evaluations, run_local_evaluations
 from solvent.ml.turns import taking_turn
 from solvent.text.terminal import print_line
 from solvent.text.user_warnings import warn_user

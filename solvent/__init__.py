@@ -18,14 +18,14 @@ if TYPE_CHECKING:
     from solvent.following import follow_loss, wait_until_final
     from solvent.keys import ProxySeed
     from solvent.light import LightClient
+    from solvent.ml.api.evaluate import evaluate
+    from solvent.ml.api.train import train
     from solvent.ml.certificates.verifying import verify_by_replay
     from solvent.ml.harness import SolventLM as SolventLM
-    from solvent.ml.submitter.evaluate import evaluate
     from solvent.ml.submitter.inputs.start_state import Start
     from solvent.ml.submitter.plan import Parts, Rule, Single
     from solvent.ml.submitter.request import Request
     from solvent.ml.submitter.run import Run, submit
-    from solvent.ml.submitter.train import train
     from solvent.ml.workloads.shards import Shards
     from solvent.ml.workloads.sweep import Sweep
     from solvent.proxies import batch_all
@@ -61,8 +61,8 @@ __all__ = [
 ]
 
 _MODULES = {
-    "ml.submitter.train": ("train",),
-    "ml.submitter.evaluate": ("evaluate",),
+    "ml.api.train": ("train",),
+    "ml.api.evaluate": ("evaluate",),
     "ml.submitter.plan": ("Parts", "Rule", "Single"),
     "ml.submitter.run": ("Run", "submit"),
     "ml.workloads.shards": ("Shards",),

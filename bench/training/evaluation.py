@@ -30,7 +30,7 @@ from solvent.bench.training import generation
 from solvent.bench.training.finetune import ONE_THREAD
 from solvent.bench.training.roles import SUBMITTER, Case, require_libraries
 from solvent.cli.node.workers import WORKERS
-from solvent.ml.submitter.evaluate import evaluate
+from solvent.ml.api.evaluate import evaluate
 
 MODEL = "sentence-transformers/all-MiniLM-L6-v2"
 ROWS = 2000

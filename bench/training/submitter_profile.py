@@ -56,10 +56,10 @@ ACTIVITIES = {
     "solvent.runtime.commitments:chunk_leaves": TRANSFERS,
     "solvent.ml.submitter.train_call.call:TrainingCall.load": LOADING,
     "solvent.ml.submitter.train_call.call:TrainingCall.load_checkpoint": LOADING,
-    "solvent.ml.submitter.train_call.user_objects:_digest_tensors": LOADING,
+    "solvent.ml.backend.objects.user_objects:_digest_tensors": LOADING,
     # Solvent's bookkeeping within the functions above.
     "solvent.ml.exact.executor:Executor.__init__": REST,
-    "solvent.ml.submitter.train_call.trainers.trainer_adapter:_PartTrainer.train_until": REST,
+    "solvent.ml.train.trainer_adapter:_PartTrainer.train_until": REST,
 }
 """Function -> activity. A sample counts for the innermost of these functions on its stack, or else for `REST`."""
 

@@ -33,8 +33,8 @@ from solvent.cli.task.options import (
     take,
 )
 from solvent.client import Client
+from solvent.ml.backend.acceptance import read_accept
 from solvent.ml.submitter import Request, Start
-from solvent.ml.submitter.acceptance import read_accept
 from solvent.text.terminal import print_line
 
 TERMS = (
@@ -86,12 +86,7 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
     """
     from solvent.ml.capture.evaluation.task_files import read_evaluation_file
     from solvent.ml.submitter.evaluate_call.runs import Payment
-    from solvent.ml.submitter.evaluate_call.stages import (
-        open_folder,
-        require_intended,
-        run_evaluations,
-        with_requested_weights,
-    )
+    from solvent.ml.train.evaluation import open_folder, require_intended, run_evaluations, with_requested_weights
 
     def confirm_price(limit: int) -> None:
         if as_json or options["yes"]:

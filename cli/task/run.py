@@ -22,8 +22,8 @@ from solvent.cli.task import options as shared
 from solvent.cli.task.local import capture_options, device_options, opened
 from solvent.cli.task.options import JSON, OUTPUT_FILE, SECTIONS, ExistingPath
 from solvent.ml import training
+from solvent.ml.backend.acceptance import read_accept, require_accepted
 from solvent.ml.progress import stage
-from solvent.ml.submitter.acceptance import read_accept, require_accepted
 from solvent.ml.submitter.inputs.local_start import choose_local_start
 from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.pricing.task_terms import cheapest_interval
@@ -31,7 +31,7 @@ from solvent.ml.submitter.tasks.results import Trained, describe_divergence
 from solvent.text.times import show_duration
 
 if TYPE_CHECKING:
-    from solvent.ml.submitter.tasks.local_results import LocalResult
+    from solvent.ml.local.folders import LocalResult
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.local import StepRange
     from solvent.ml.training.tensors import Tensors
@@ -68,9 +68,9 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
     With --certify, the samples come in another order than without it: a chain's. The weights then equal those of one
     task with the same --seed, and the same command resumes a killed run. It takes no warm start.
     """
+    from solvent.ml.backend.inputs.embedded_tensors import require_no_rows, upload_rows
     from solvent.ml.exact.devices import open_backend
-    from solvent.ml.submitter.inputs.embedded_tensors import require_no_rows, upload_rows
-    from solvent.ml.submitter.local.run import DIGEST, show_digest
+    from solvent.ml.local.run import DIGEST, show_digest
 
     seed = options.pop("seed")
     out = options.pop("out")
@@ -171,7 +171,7 @@ def _train(bundle: Bundle, course: StepRange, seed: int, device: str, threads: i
 
 def _train_as_task(bundle: Bundle, course: StepRange, seed: int, device: str, threads: int) -> _Ending:
     """Train from the first step, as one task on a chain."""
-    from solvent.ml.submitter.local.run import LocalRun
+    from solvent.ml.local.run import LocalRun
 
     run = LocalRun(bundle, seed, cheapest_interval(bundle, course.last_step), device=device, threads=threads)
     with run.showing_progress():
@@ -189,7 +189,7 @@ def _write_files(trained: Trained, out: Path | None, state: Path | None) -> None
 
 def _certify(result: LocalResult, state: Tensors, final_loss: float, folder: Path, include_data: bool) -> str:
     """Write a certified folder, and say how it can be verified."""
-    from solvent.ml.submitter.tasks.local_results import write_local_folder
+    from solvent.ml.local.folders import write_local_folder
     from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
     from solvent.ml.training.saved_models.suggestion import describe_verification
 

@@ -20,6 +20,7 @@ from solvent.certificates.evidence import quote
 from solvent.certificates.findings import Findings
 from solvent.certificates.score_findings import advise_skipping, name_score
 from solvent.certificates.scores import Score
+from solvent.ml.backend.scores import order_rows
 from solvent.ml.capture.evaluation.checks import COMPARED_ROWS
 from solvent.ml.capture.evaluation.config import EvaluationConfig, as_evaluated, describe_evaluation
 from solvent.ml.capture.evaluation.reference import compare_rows
@@ -36,7 +37,6 @@ from solvent.ml.certificates.score_programs import (
     with_published_rows,
 )
 from solvent.ml.certificates.spot_checks import OF_FILE, OF_LIBRARY, OtherResults, describe_foreign, spot_check
-from solvent.ml.submitter.evaluate_call.results import order_rows
 from solvent.runtime.errors import SolventError
 
 DECISIVE_ROWS = 300

@@ -12,12 +12,12 @@ from solvent.certificates.findings import show_some
 from solvent.certificates.score_findings import assume_program, assume_workers, name_score
 from solvent.certificates.scores import Score
 from solvent.formats.four_bit import describe_quantization
+from solvent.ml.backend.scores import order_rows
 from solvent.ml.capture.evaluation.config import EvaluationConfig, as_evaluated
 from solvent.ml.capture.evaluation.reference import compare_rows, find_impossible
 from solvent.ml.certificates.loading import CannotLoad
 from solvent.ml.certificates.recomputing import restore_omitted
 from solvent.ml.progress import stage
-from solvent.ml.submitter.evaluate_call.results import order_rows
 
 TIED_SHARE = 0.01
 """The share of checked rows, besides one, that a tie may excuse. With more, a program could pick the labels."""

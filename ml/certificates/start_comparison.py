@@ -17,6 +17,7 @@ from solvent.certificates.records import Certified
 from solvent.certificates.redirects import ADAPTER_CONFIG, read_base_name
 from solvent.certificates.weights import MODEL_PREFIX, Leaf
 from solvent.formats.half_precision import find_halves, split_name
+from solvent.ml.backend.inputs.embedded_tensors import upload_embedded, upload_rows
 from solvent.ml.capture.init.warm_start import find_common, inherit
 from solvent.ml.certificates.differences import (
     Comparison,
@@ -29,7 +30,6 @@ from solvent.ml.certificates.reader_base import list_cached, list_weights
 from solvent.ml.certificates.rounding import Distance, measure_distance
 from solvent.ml.certificates.sample_comparison import OTHER_CPU
 from solvent.ml.exact.executor import Executor
-from solvent.ml.submitter.inputs.embedded_tensors import upload_embedded, upload_rows
 from solvent.ml.training import compiler_version
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root

@@ -1,24 +1,42 @@
-"""The submitter's exceptions. Nothing was paid unless the message says so.
+"""The submitter's exceptions, with those of `solvent.ml.errors`. Nothing was paid unless the message says so.
 
 In messages, a word in backticks is a Python argument. The command line shows the matching option instead.
 """
 
 from __future__ import annotations
 
-from solvent.runtime.errors import SolventError
+from solvent.ml.errors import (
+    IncompatibleStart,
+    InvalidRequest,
+    KnownDifference,
+    NoResult,
+    SubmitterError,
+    TrainingDiffers,
+)
 from solvent.runtime.pallets.tasks import TaskSpec
 
-
-class SubmitterError(SolventError):
-    """Base class of the submitter's exceptions."""
-
-
-class InvalidRequest(SubmitterError):
-    """The arguments are out of range, or conflict with each other or with the task file."""
-
-
-class KnownDifference(SubmitterError):
-    """The training would differ from its script, or may, and ``accept`` does not name that difference."""
+__all__ = [
+    "AlreadyCompiled",
+    "BudgetExceeded",
+    "CaptureFailed",
+    "ChainRefused",
+    "IncompatibleStart",
+    "InvalidRequest",
+    "JournalUnreadable",
+    "KnownDifference",
+    "MarketBusy",
+    "NewerFormat",
+    "NoResult",
+    "NotMeasurable",
+    "NothingTrained",
+    "PartFailed",
+    "RunBusy",
+    "StartMissing",
+    "SubmitterError",
+    "TaskTooLarge",
+    "TrainingDiffers",
+    "UnsupportedRuntime",
+]
 
 
 class AlreadyCompiled(SubmitterError):
@@ -27,10 +45,6 @@ class AlreadyCompiled(SubmitterError):
 
 class CaptureFailed(SubmitterError):
     """The task file does not compile. The message is the compiler's."""
-
-
-class IncompatibleStart(SubmitterError):
-    """The task or state to continue has not settled, or does not match the model."""
 
 
 class StartMissing(SubmitterError):
@@ -73,10 +87,6 @@ class NewerFormat(JournalUnreadable):
     """A later release of Solvent wrote a journal, or another record of what was paid. The file is left as it is."""
 
 
-class NoResult(SubmitterError):
-    """The task has no model yet, or never will, or its audit is incomplete, or its weights are NaN or infinite."""
-
-
 class PartFailed(SubmitterError):
     """A task of a run ended without a model, or diverged. ``spec`` is that task's specification."""
 
@@ -87,7 +97,3 @@ class PartFailed(SubmitterError):
 
 class NothingTrained(UserWarning):
     """A call of `solvent.train` left the model as it was, because the model already held that call's result."""
-
-
-class TrainingDiffers(UserWarning):
-    """The model that a call of `solvent.train` has loaded is not, or may not be, what PyTorch would have trained."""

@@ -30,8 +30,8 @@ from solvent.errors import START_A_CHAIN, NodeUnreachable, ProxyFailed, WaitTime
 from solvent.extrinsics.arguments import require_seed
 from solvent.keys import ProxySeed, account_of, read_seed
 from solvent.machine.directories import data_path
+from solvent.ml.backend.acceptance import read_accept
 from solvent.ml.progress import stage
-from solvent.ml.submitter.acceptance import read_accept
 from solvent.ml.submitter.accounting.journal import (
     BEFORE_THE_RUN,
     DEFAULT_PRICED,
@@ -604,7 +604,7 @@ class Run:
 
 def require_private_programs(run: Run) -> None:
     """Raise `InvalidRequest` if a new run is private, and its programs would publish what could be data."""
-    from solvent.ml.submitter.inputs.embedded_tensors import require_no_constants  # it needs NumPy
+    from solvent.ml.backend.inputs.embedded_tensors import require_no_constants  # it needs NumPy
 
     if run.request.readers:
         for bundle in run.builder.bundles.values():

@@ -44,7 +44,7 @@ from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.tasks.task_files import fetch_bundle, kept_bundle
-from solvent.ml.submitter.train_call import unsaved_changes
+from solvent.ml.train import unsaved_changes
 from solvent.ml.training.saved_models.companions import read_companions
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
 from solvent.runtime.crypto import to_ss58

@@ -23,8 +23,8 @@ from solvent.ml.capture.evaluation.programs import build_step, build_task_step
 from solvent.ml.certificates.loading import CannotLoad, load_with_library
 from solvent.ml.submitter import Hosting
 from solvent.ml.submitter.errors import KnownDifference
-from solvent.ml.submitter.evaluate_call import stages
 from solvent.ml.submitter.tasks.task_files import kept_bundle
+from solvent.ml.train import evaluation as stages
 from solvent.runtime.pallets import tasks
 from solvent.runtime.vm.check import check_program
 from tests.finetuning import tiny

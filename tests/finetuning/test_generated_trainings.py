@@ -13,7 +13,7 @@ import torch
 
 import solvent
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.train_call import stages
+from solvent.ml.train import stages
 from tests.finetuning.trainings import __main__ as command
 from tests.finetuning.trainings import verdicts
 from tests.finetuning.trainings.local_network import Call, Result, train_with_solvent

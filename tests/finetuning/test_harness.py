@@ -25,7 +25,8 @@ from solvent.cli.verify import command as verify
 from solvent.ml import harness
 from solvent.ml.harness import SolventLM
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.evaluate_call import runs, stages
+from solvent.ml.submitter.evaluate_call import runs
+from solvent.ml.train import evaluation as stages
 from solvent.runtime.crypto import to_ss58
 from tests.finetuning import tiny
 from tests.finetuning.model_folders import REQUESTS, save_adapter, save_gemma

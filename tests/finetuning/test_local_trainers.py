@@ -11,8 +11,8 @@ from click.testing import CliRunner
 
 import solvent
 from solvent.cli.verify import command as verify
-from solvent.ml.submitter.local.saved_states import prune_states, states_folder
-from solvent.ml.submitter.train_call.local.results import find_held
+from solvent.ml.local.held_results import find_held
+from solvent.ml.local.saved_states import prune_states, states_folder
 from tests.finetuning.trainers_in_parts import (
     EVERY_TWO,
     Data,

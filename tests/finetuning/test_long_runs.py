@@ -24,7 +24,8 @@ from solvent.cli.verify import command
 from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, list_runs
 from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.train_call.trainers import division, trainer_adapter
+from solvent.ml.submitter.train_call.trainers import division
+from solvent.ml.train import trainer_adapter
 from solvent.runtime.pallets import proofs, workers
 from tests.finetuning import long_loop
 from tests.finetuning.long_loop import ROWS, Classifier, build_trainer

@@ -20,6 +20,7 @@ from transformers import EarlyStoppingCallback, Trainer
 import solvent
 from solvent.bench.market.harness.accounts import account
 from solvent.machine.atomic_files import write_pieces
+from solvent.ml.backend.objects import user_objects
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.host import garbage
 from solvent.ml.submitter.accounting.journal import list_runs
@@ -27,7 +28,7 @@ from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.engine import collector, pay_once
 from solvent.ml.submitter.outputs import checkpoints
 from solvent.ml.submitter.tasks.results import kept_folder
-from solvent.ml.submitter.train_call import call, open_run, user_objects
+from solvent.ml.submitter.train_call import call, open_run
 from solvent.ml.submitter.train_call.trainers import division
 from solvent.ml.training import transfers
 from solvent.ml.training.proof import fetch_manifest

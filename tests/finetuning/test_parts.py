@@ -27,7 +27,7 @@ from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.accounting.task_names import find_task
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
-from solvent.ml.submitter.train_call.trainers import trainer_adapter
+from solvent.ml.train import trainer_adapter
 from solvent.runtime.pallets import proofs, tasks, workers
 from tests.finetuning import tiny
 from tests.finetuning.trainers_in_parts import (

@@ -26,8 +26,7 @@ from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.capture.validate.constant_rng import ConstantRandomNumbers, with_constant_draws
 from solvent.ml.submitter.errors import KnownDifference
-from solvent.ml.submitter.train_call import stages
-from solvent.ml.submitter.train_call.trainers import trainer_adapter
+from solvent.ml.train import stages, trainer_adapter
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime import codec
 from solvent.runtime.errors import SolventError

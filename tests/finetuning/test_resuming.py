@@ -20,14 +20,14 @@ from sentence_transformers.sentence_transformer.losses import MultipleNegativesR
 from transformers import Trainer, TrainerCallback
 
 import solvent
+from solvent.ml.backend.objects.optimizer_state import digest_optimizer_state
+from solvent.ml.backend.objects.user_objects import digest_weights
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.accounting.task_names import read_note, write_note
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.train_call import call
-from solvent.ml.submitter.train_call.optimizer_state import digest_optimizer_state
-from solvent.ml.submitter.train_call.user_objects import digest_weights
 from solvent.ml.training import compiler_version
 from tests.finetuning import tiny
 from tests.finetuning.trainers_in_parts import (

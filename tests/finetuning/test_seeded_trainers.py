@@ -16,8 +16,8 @@ from torch.utils.data import DataLoader
 from transformers import EarlyStoppingCallback, Trainer, TrainingArguments
 
 import solvent
+from solvent.ml.backend.objects.user_objects import digest_weights
 from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
-from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.finetuning import tiny
 from tests.finetuning.trainers_in_parts import EVERY_TWO, Data, Lit, make
 from tests.support.notebook import Notebook

@@ -8,11 +8,11 @@ import torch
 from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
+from solvent.ml.backend.objects.user_objects import digest_weights
 from solvent.ml.capture.frontends.trainers import stream_positions
 from solvent.ml.capture.frontends.trainers.stream_positions import count_words, find_position, skip_words
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.finetuning.trainers_in_parts import Lit, X, Y
 from tests.solvent.certificates.scripts import check, describe_claim, publish
 from tests.support.restarts import crashing_before_load

@@ -15,6 +15,7 @@ from datasets import Dataset
 from peft import LoraConfig
 
 import solvent
+from solvent.ml.backend.objects.user_objects import digest_weights
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.libraries import trl_metrics
@@ -23,7 +24,6 @@ from solvent.ml.capture.stages import passes
 from solvent.ml.submitter.errors import TaskTooLarge
 from solvent.ml.submitter.pricing import block_space
 from solvent.ml.submitter.pricing.offer import drop_reports_if_needed, make_offer
-from solvent.ml.submitter.train_call.user_objects import digest_weights
 from solvent.ml.training.checkpoints.metric_log import list_reports
 from solvent.ml.training.local import run_locally
 from solvent.ml.training.updates import WEIGHT

@@ -11,11 +11,11 @@ import solvent
 from solvent.bench.training import architectures
 from solvent.bench.training.architectures import Architecture, Gpt
 from solvent.bench.training.exact_sides import ExactSide
+from solvent.ml.backend.objects.user_objects import digest_weights
 from solvent.ml.exact.cuda.machine import CudaBackend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.kernels import CpuBackend
-from solvent.ml.submitter.local.saved_states import prune_states
-from solvent.ml.submitter.train_call.user_objects import digest_weights
+from solvent.ml.local.saved_states import prune_states
 from solvent.ml.training.hashing import compute_state_root
 from tests.gpu.stand_in import StandIn
 from tests.ml.exact.long_rows import capture

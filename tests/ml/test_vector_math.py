@@ -41,8 +41,8 @@ def _require_the_fault() -> None:
 @pytest.mark.parametrize(
     "module",
     [
-        "solvent.ml.submitter.train_call.stages",
-        "solvent.ml.submitter.evaluate_call.stages",
+        "solvent.ml.train.stages",
+        "solvent.ml.train.evaluation",
         "solvent.ml.capture.compile_file",
         "solvent.ml.certificates.scripts.process",
         "solvent.ml.tolerant.runner",

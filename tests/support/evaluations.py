@@ -15,9 +15,9 @@ import torch
 from torch import Tensor, nn
 
 from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
+from solvent.ml.backend.scores import Evaluation, read_evaluation
 from solvent.ml.capture.evaluation import compiler, programs
 from solvent.ml.capture.evaluation.config import describe_evaluation
-from solvent.ml.submitter.evaluate_call.results import Evaluation, read_evaluation
 from solvent.ml.training.local import local_job, run_locally
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from tests.support.notebook import Notebook

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from solvent.ml.submitter.local import run
+from solvent.ml.local import run
 from solvent.ml.training.replay import StepRunner
 
 

@@ -12,6 +12,14 @@ import torch
 from torch import nn
 
 from solvent.connection.interception import TrainArguments
+from solvent.ml.backend.objects.optimizer_state import (
+    advance_scheduler,
+    digest_optimizer_state,
+    load_optimizer,
+    read_optimizer_state,
+    without_state,
+)
+from solvent.ml.backend.objects.user_objects import UserObjects, build_placeholder_init, digest_weights
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.evaluation.config import is_trainer
 from solvent.ml.capture.evaluation.programs import list_tensors
@@ -23,16 +31,8 @@ from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.train_call.model_origin import RecordingSeed
-from solvent.ml.submitter.train_call.optimizer_state import (
-    advance_scheduler,
-    digest_optimizer_state,
-    load_optimizer,
-    read_optimizer_state,
-    without_state,
-)
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.reuse.seeds import TASK_SEEDS, derive_script_seed, find_user_seed
-from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init, digest_weights
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.weights.start_weights import describe_weights

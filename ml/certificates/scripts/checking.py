@@ -16,6 +16,8 @@ from solvent.certificates.evidence import count
 from solvent.certificates.findings import Findings
 from solvent.certificates.standings import has_training
 from solvent.connection.interception import StandIn, TrainArguments
+from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.scores import Evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig, is_trainer
 from solvent.ml.capture.evaluation.task_files import EvaluationFile, from_built
 from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
@@ -30,8 +32,6 @@ from solvent.ml.certificates.scripts.syntax import Syntax
 from solvent.ml.certificates.scripts.trainings import Attempt, TrainingMatcher, list_trainings
 from solvent.ml.certificates.scripts.working_folder import Copies, prepare_script
 from solvent.ml.samples.recording import seeded
-from solvent.ml.submitter.evaluate_call.results import Evaluation
-from solvent.ml.submitter.train_call.user_objects import digest_weights
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.column_names import read_column_names
 from solvent.runtime.errors import SolventError

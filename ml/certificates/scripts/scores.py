@@ -15,6 +15,8 @@ from solvent.certificates.claims import are_files_confirmed
 from solvent.certificates.score_findings import advise_skipping, name_score
 from solvent.certificates.scores import Score
 from solvent.formats.evaluation_format import ORDER_SEED
+from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.scores import Evaluation, read_evaluation
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.task_files import EvaluationFile
@@ -25,8 +27,6 @@ from solvent.ml.certificates.recomputing import run_scoring
 from solvent.ml.certificates.score_programs import compiling, has_data, with_published_rows
 from solvent.ml.certificates.scores import ScoreCheck, confirm_scores
 from solvent.ml.exact.executor import Executor
-from solvent.ml.submitter.evaluate_call.results import Evaluation, read_evaluation
-from solvent.ml.submitter.train_call.user_objects import digest_weights
 from solvent.ml.training.job import standalone_job
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.job import DataSource

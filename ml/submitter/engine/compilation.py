@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
-from solvent.ml.submitter.acceptance import require_accepted
+from solvent.ml.backend.acceptance import require_accepted
 from solvent.ml.submitter.engine.builder import Compile
 from solvent.ml.submitter.engine.cache_limit import prune_weights, read_limit
 from solvent.ml.submitter.errors import InvalidRequest
@@ -53,7 +53,7 @@ def make_compiler(
             log(f"Warning: {compiled.describe_missing_secret()}. Until then, this machine cannot use the result.")
 
         if request.readers:
-            from solvent.ml.submitter.inputs.embedded_tensors import upload_embedded  # it needs NumPy
+            from solvent.ml.backend.inputs.embedded_tensors import upload_embedded  # it needs NumPy
 
             compiled = upload_embedded(compiled)
         bundle = widen_if_needed(compiled, request)

@@ -341,7 +341,7 @@ def write_folder(
     warn: Callable[[str], None] = warn_user,
 ) -> int:
     """Write a certified folder as `write_model_folder` does, with the inputs of its training. Count its tensors."""
-    from solvent.ml.submitter.tasks.folder_inputs import add_training_inputs  # it needs NumPy
+    from solvent.ml.backend.folders.folder_inputs import add_training_inputs  # it needs NumPy
 
     tensor_count = training.saved_models.model_folder.write_model_folder(
         client, trained.name, trained.state, trained.bundle, folder, discards_earlier, warn, include_data

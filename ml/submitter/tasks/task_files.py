@@ -18,10 +18,10 @@ from solvent.errors import FetchFailed
 from solvent.machine.atomic_files import write_atomically
 from solvent.machine.directories import data_path
 from solvent.ml import training
+from solvent.ml.backend.inputs.shared_samples import share_samples
 from solvent.ml.capture.host.child_process import may_compare, run_capture
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed, InvalidRequest
-from solvent.ml.submitter.tasks.shared_samples import share_samples
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.ml.training.local_tensors import REFERENCE_FILE, REFERENCE_LENGTH
 from solvent.runtime.codec import encode

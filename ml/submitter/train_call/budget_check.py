@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
+from solvent.ml.backend.objects.user_objects import UserObjects
 from solvent.ml.submitter.engine.early_refusal import estimate_quote
 from solvent.ml.submitter.engine.publication import lacks_consent, require_consent
 from solvent.ml.submitter.plan import Plan, Single, Stops
 from solvent.ml.submitter.train_call.call import Payer
 from solvent.ml.submitter.train_call.open_run import require_within_cap
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
-from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import BundleRecord
 
 

@@ -17,6 +17,15 @@ from torch.optim.lr_scheduler import LRScheduler
 
 from solvent.client import Client
 from solvent.development import describe_interruption
+from solvent.ml.backend.acceptance import require_accepted
+from solvent.ml.backend.objects.optimizer_state import (
+    advance_scheduler,
+    digest_optimizer_roots,
+    load_optimizer,
+    read_optimizer_state,
+    without_state,
+)
+from solvent.ml.backend.objects.user_objects import UserObjects, digest_weight_roots, digest_weights, warn_of_difference
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.trainers.stop_history import KeepPolicy
 from solvent.ml.capture.optim.initial_state import ParameterState
@@ -24,7 +33,6 @@ from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.mode_switches import with_training_weights
 from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import advance_generators
-from solvent.ml.submitter.acceptance import require_accepted
 from solvent.ml.submitter.accounting.task_names import TASK_ID, read_note
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.events import TaskProgress, TaskReplaced
@@ -37,7 +45,6 @@ from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import Trained, load_weights
 from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.task_files import remember_delivered
-from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
 from solvent.ml.submitter.train_call.model_origin import (
     Origin,
     RecordingSeed,
@@ -48,13 +55,7 @@ from solvent.ml.submitter.train_call.model_origin import (
     remember_result,
     was_loaded_by_this_process,
 )
-from solvent.ml.submitter.train_call.optimizer_state import (
-    advance_scheduler,
-    digest_optimizer_roots,
-    load_optimizer,
-    read_optimizer_state,
-    without_state,
-)
+from solvent.ml.submitter.train_call.paid_result import CertifiedFolder
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.reuse.named_seeds import choose_first_seed, choose_later_seed
 from solvent.ml.submitter.train_call.reuse.seeds import find_user_seed, mark_stream
@@ -66,12 +67,6 @@ from solvent.ml.submitter.train_call.reuse.stored_tasks import (
     read_fingerprint,
 )
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
-from solvent.ml.submitter.train_call.user_objects import (
-    UserObjects,
-    digest_weight_roots,
-    digest_weights,
-    warn_of_difference,
-)
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.differences import Difference, Kind
 from solvent.runtime.crypto import public_key

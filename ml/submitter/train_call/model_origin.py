@@ -19,6 +19,7 @@ from torch import nn
 
 from solvent.client import Client
 from solvent.machine.atomic_files import write_atomically
+from solvent.ml.backend.objects.user_objects import ROOTS_PREFIX, digest_weight_roots, digest_weights
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
 from solvent.ml.submitter import migrations
 from solvent.ml.submitter.accounting.journal import Journal, list_runs
@@ -26,7 +27,6 @@ from solvent.ml.submitter.accounting.task_names import read_note, read_notes, re
 from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.reuse.seeds import CHOSEN_SEEDS
-from solvent.ml.submitter.train_call.user_objects import ROOTS_PREFIX, digest_weight_roots, digest_weights
 from solvent.runtime.pallets import tasks
 
 OPTIMIZER_FILE = "optimizer.txt"

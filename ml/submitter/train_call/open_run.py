@@ -33,9 +33,9 @@ from solvent.ml.submitter.tasks.private_tasks import require_public, resolve_all
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.call import Payer, TrainingCall
-from solvent.ml.submitter.train_call.certified_folder import require_certifiable
 from solvent.ml.submitter.train_call.confirmation import confirm_price
 from solvent.ml.submitter.train_call.disk_space import describe_disk
+from solvent.ml.submitter.train_call.paid_result import require_certifiable
 from solvent.ml.submitter.train_call.reuse.decision import EarlierTask
 from solvent.ml.submitter.train_call.reuse.reused_task import reuse_task
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining

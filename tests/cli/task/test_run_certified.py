@@ -15,8 +15,8 @@ from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.cli.task.main import command
 from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.exact.devices import open_backend
+from solvent.ml.local import run as local_run
 from solvent.ml.submitter import Request, Start
-from solvent.ml.submitter.local import run as local_run
 from solvent.ml.submitter.run import submit
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root

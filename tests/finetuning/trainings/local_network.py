@@ -24,8 +24,8 @@ import solvent
 from solvent.ml.submitter import Submitter
 from solvent.ml.submitter.plan import ONLY_VARIANT, Single
 from solvent.ml.submitter.tasks.results import Trained
-from solvent.ml.submitter.train_call import budget_check, plain_adapter, stages
-from solvent.ml.submitter.train_call.trainers import trainer_adapter
+from solvent.ml.submitter.train_call import budget_check
+from solvent.ml.train import plain_adapter, stages, trainer_adapter
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.metric_log import select_reports
 from solvent.ml.training.compiler_version import CURRENT

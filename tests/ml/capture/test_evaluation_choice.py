@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from solvent.ml.capture.evaluation.config import CannotEvaluate, describe_evaluation
-from solvent.ml.submitter.evaluate_call.stages import require_intended
+from solvent.ml.train.evaluation import require_intended
 
 
 class Heads(nn.Module):

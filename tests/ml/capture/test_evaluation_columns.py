@@ -13,7 +13,7 @@ from torch import nn
 from solvent.ml.capture.evaluation.config import describe_evaluation
 from solvent.ml.capture.evaluation.task_files import EvaluationFile, read_evaluation_file
 from solvent.ml.submitter.errors import KnownDifference
-from solvent.ml.submitter.evaluate_call.stages import require_intended
+from solvent.ml.train.evaluation import require_intended
 from solvent.ml.training.datasets.data import DataMalformed
 from solvent.ml.training.differences import Kind
 

@@ -14,6 +14,7 @@ from torch.optim import lr_scheduler as schedules
 from torch.utils.checkpoint import checkpoint
 from torch.utils.data import DataLoader, TensorDataset
 
+from solvent.ml.backend.objects.user_objects import UserObjects
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.objects import from_objects
@@ -23,7 +24,6 @@ from solvent.ml.capture.user_step.eager import has_replaced_step
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.capture.validate.guesses import list_guesses
 from solvent.ml.samples.sources import TaskFileError
-from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import Bundle
 from tests.support.evaluations import MergingLora
 from tests.support.printed import join_lines

@@ -11,9 +11,9 @@ import pytest
 from torch import nn
 
 import solvent
+from solvent.ml.backend.objects.user_objects import digest_weights
 from solvent.ml.submitter.errors import NoResult, PartFailed
 from solvent.ml.submitter.tasks.results import Trained
-from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.support.notebook import Notebook
 
 

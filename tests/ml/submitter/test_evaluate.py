@@ -24,6 +24,7 @@ from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.certificates import InvalidCertificate
 from solvent.certificates.scores import name_results, name_statement
 from solvent.certificates.verifying import hash_file
+from solvent.ml.backend.scores import Evaluation
 from solvent.ml.capture.evaluation import compiler, programs, reference
 from solvent.ml.capture.evaluation.config import describe_evaluation
 from solvent.ml.capture.evaluation.rows import read_training_rows
@@ -31,9 +32,8 @@ from solvent.ml.certificates.overlap import count_overlap
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, KnownDifference, NoResult, RunBusy
-from solvent.ml.submitter.evaluate_call import stages
-from solvent.ml.submitter.evaluate_call.results import Evaluation
 from solvent.ml.submitter.pricing.costs import paid_for
+from solvent.ml.train import evaluation as stages
 from solvent.ml.training.differences import Difference, Kind
 from solvent.runtime.pallets import tasks, workers
 from tests.solvent.certificates.chains import SOLVER

@@ -15,7 +15,7 @@ from torch import nn
 
 import solvent
 from solvent.formats.state_files import PARTIAL_PREFIX, Manifest
-from solvent.ml.submitter.evaluate_call.results import Evaluation
+from solvent.ml.backend.scores import Evaluation
 from solvent.node.blobs.store import BlobStore
 from solvent.rpc.views import scores
 from solvent.runtime.codec import decode, encode

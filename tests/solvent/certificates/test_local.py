@@ -25,7 +25,7 @@ from solvent.certificates.records import verify_evidence
 from solvent.certificates.report import UNWITNESSED
 from solvent.certificates.statement import CERTIFICATE_FILE, LOCAL_PREDICATE_TYPE, parse_statement
 from solvent.certificates.verifying import verify_unanchored
-from solvent.ml.submitter.tasks.local_results import LocalResult
+from solvent.ml.local.folders import LocalResult
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import build_copy_program
 from solvent.ml.training.saved_models.folder_update import EarlierResult

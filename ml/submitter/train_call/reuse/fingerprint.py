@@ -15,6 +15,7 @@ from typing import Any
 
 import torch
 
+from solvent.ml.backend.objects.user_objects import UserObjects, digest_weight_roots, digest_weights
 from solvent.ml.capture.batches.short_batches import list_shorter
 from solvent.ml.capture.init.initializers import locate_fresh
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
@@ -24,7 +25,6 @@ from solvent.ml.progress import stage
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.tasks.task_files import ROOT
 from solvent.ml.submitter.train_call.reuse.request_text import describe_terms
-from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots, digest_weights
 from solvent.ml.training import compiler_version
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset

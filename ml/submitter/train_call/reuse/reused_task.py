@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 
+from solvent.ml.backend.objects.user_objects import warn_of_difference
 from solvent.ml.submitter.tasks.task_files import kept_bundle, tasks_folder
 from solvent.ml.submitter.train_call.reuse.decision import EarlierTask
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL, NO_FINGERPRINT, Fingerprint
@@ -16,7 +17,6 @@ from solvent.ml.submitter.train_call.reuse.stored_tasks import (
     read_fingerprint,
     write_fingerprint,
 )
-from solvent.ml.submitter.train_call.user_objects import warn_of_difference
 from solvent.ml.training.weights.start_weights import find_drawn
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.text.terminal import print_line

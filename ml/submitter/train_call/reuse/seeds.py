@@ -11,10 +11,10 @@ import hashlib
 
 import torch
 
+from solvent.ml.backend.objects.user_objects import UserObjects
 from solvent.ml.capture.frontends.trainers.stream_positions import draw_words
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.train_call.reuse.fingerprint import Fingerprint, digest_draws
-from solvent.ml.submitter.train_call.user_objects import UserObjects
 
 CHOSEN_SEEDS = 2**32
 """A seed below this is the user's. PyTorch starts each process with a random one of 64 bits."""

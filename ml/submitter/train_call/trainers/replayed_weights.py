@@ -13,6 +13,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from solvent.ml.backend.objects.optimizer_state import load_optimizer, without_state
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.user_step.wrappers import unwrap
@@ -20,7 +21,6 @@ from solvent.ml.submitter.outputs.checkpoints import TaskCheckpoints
 from solvent.ml.submitter.retry import patiently
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import Trained, load_weights
-from solvent.ml.submitter.train_call.optimizer_state import load_optimizer, without_state
 from solvent.ml.submitter.train_call.trainers.deleted_states import restore_state
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.pallets import tasks

@@ -19,6 +19,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from solvent.keys import account_of
+from solvent.ml.backend.objects.optimizer_state import digest_optimizer_roots, read_optimizer_state, without_state
+from solvent.ml.backend.objects.user_objects import UserObjects, build_placeholder_init
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.submitter.accounting.journal import Journal, list_runs, read_plan
@@ -27,15 +29,9 @@ from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import TrainingCall
 from solvent.ml.submitter.train_call.model_origin import has_optimizer_state, read_checkpoint_digests, read_position
 from solvent.ml.submitter.train_call.open_run import refuse_other_stops, reopen
-from solvent.ml.submitter.train_call.optimizer_state import (
-    digest_optimizer_roots,
-    read_optimizer_state,
-    without_state,
-)
 from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, Fingerprint, take_fingerprint
 from solvent.ml.submitter.train_call.reuse.question import PaidTask, build_question
 from solvent.ml.submitter.train_call.reuse.stored_tasks import read_fingerprint, read_live_task
-from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.ml.training import compiler_version
 from solvent.runtime.errors import SolventError
 from solvent.text.terminal import print_line

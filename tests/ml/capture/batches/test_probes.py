@@ -14,6 +14,7 @@ from torch.distributions import Categorical
 from torch.nn.functional import cross_entropy
 from torch.utils.data import DataLoader, TensorDataset
 
+from solvent.ml.backend.objects.user_objects import UserObjects
 from solvent.ml.capture import compiler
 from solvent.ml.capture.batches.trials import choose_updates
 from solvent.ml.capture.config import TrainingConfig
@@ -24,7 +25,6 @@ from solvent.ml.capture.stages import trace as trace_stage
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.capture.validate.final_probe import describe_final_difference
 from solvent.ml.capture.validate.summary import describe_updates
-from solvent.ml.submitter.train_call.user_objects import UserObjects
 from tests.ml.capture.batches.recorded import record
 from tests.support.printed import join_lines
 

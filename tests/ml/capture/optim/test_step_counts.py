@@ -14,6 +14,7 @@ import torch
 from torch import Tensor, nn, optim
 from torch.utils.data import DataLoader, TensorDataset
 
+from solvent.ml.backend.objects.optimizer_state import load_optimizer, read_optimizer_state, without_state
 from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
@@ -26,7 +27,6 @@ from solvent.ml.capture.trace.standard_step import NO_EVALUATION, CapturedTask, 
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.exact.executor import Executor
 from solvent.ml.submitter.tasks.results import Trained
-from solvent.ml.submitter.train_call.optimizer_state import load_optimizer, read_optimizer_state, without_state
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.job import standalone_job

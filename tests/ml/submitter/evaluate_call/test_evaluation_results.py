@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from solvent.formats.evaluation_format import CLASSIFICATION, ORDER_SEED
-from solvent.ml.submitter.evaluate_call.results import read_evaluation
+from solvent.ml.backend.scores import read_evaluation
 from solvent.ml.training.job import epoch_order
 from solvent.runtime.vm.job import DataSource
 

@@ -16,12 +16,12 @@ from torch import nn
 
 import solvent
 from solvent.certificates.scores import name_results, name_statement
+from solvent.ml.backend.scores import Evaluation
+from solvent.ml.local import run as local_run
+from solvent.ml.local.saved_states import states_folder
 from solvent.ml.progress import Progress, reporting
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.evaluate_call.results import Evaluation
-from solvent.ml.submitter.local import run as local_run
-from solvent.ml.submitter.local.saved_states import states_folder
 from solvent.ml.training.job import JobInputs
 from solvent.ml.training.replay import StepRunner
 from solvent.runtime.crypto import to_ss58

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.ml.submitter.local.saved_states import SavedStates
+from solvent.ml.local.saved_states import SavedStates
 
 
 def test_a_later_run_reads_a_state_and_deletes_a_damaged_one(tmp_path: Path) -> None:

@@ -17,6 +17,14 @@ from torch import Tensor, nn, optim
 from torch.utils.data import DataLoader, RandomSampler, TensorDataset, default_collate
 
 import solvent
+from solvent.ml.backend.objects.optimizer_state import (
+    digest_optimizer_roots,
+    digest_optimizer_state,
+    load_optimizer,
+    read_optimizer_state,
+    without_state,
+)
+from solvent.ml.backend.objects.user_objects import UserObjects, digest_weights
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.optim.initial_state import using_optimizer_state
 from solvent.ml.submitter import Request, Start
@@ -24,14 +32,6 @@ from solvent.ml.submitter.accounting.task_names import read_note, write_note
 from solvent.ml.submitter.errors import InvalidRequest, KnownDifference, NothingTrained, TrainingDiffers
 from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.train_call.model_origin import remember_result
-from solvent.ml.submitter.train_call.optimizer_state import (
-    digest_optimizer_roots,
-    digest_optimizer_state,
-    load_optimizer,
-    read_optimizer_state,
-    without_state,
-)
-from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weights
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.local import run_locally
 from tests.support.notebook import Notebook

@@ -16,7 +16,7 @@ from torch.nn.utils import parametrize
 import solvent
 from solvent.ml.capture import compiler
 from solvent.ml.submitter.errors import BudgetExceeded
-from solvent.ml.submitter.train_call import plain_adapter, stages
+from solvent.ml.train import plain_adapter, stages
 from tests.support.notebook import Notebook
 from tests.support.object_states import describe_model, describe_optimizer
 

@@ -16,10 +16,10 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
 from solvent.cli.root import solvent as command
+from solvent.ml.backend.acceptance import read_accept, require_accepted
+from solvent.ml.backend.objects.user_objects import digest_weights
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.submitter.acceptance import read_accept, require_accepted
 from solvent.ml.submitter.errors import InvalidRequest, KnownDifference, TrainingDiffers
-from solvent.ml.submitter.train_call.user_objects import digest_weights
 from solvent.ml.training.differences import Difference, Kind
 from tests.support.notebook import Notebook
 from tests.support.releases import raise_compiler_version

@@ -19,14 +19,14 @@ import solvent
 from solvent.cli.root import solvent as command
 from solvent.connection.interception import NO_NODE, StandIn, standing_in
 from solvent.errors import NodeUnreachable
+from solvent.ml.backend.objects.user_objects import digest_weights
 from solvent.ml.exact.devices import DeviceMissing
+from solvent.ml.local import run as local_run
+from solvent.ml.local import saved_states
+from solvent.ml.local.held_results import find_held
 from solvent.ml.submitter import Request
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.start_state import Start
-from solvent.ml.submitter.local import run as local_run
-from solvent.ml.submitter.local import saved_states
-from solvent.ml.submitter.train_call.local.results import find_held
-from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.solvent.certificates.verifying import list_standings
 from tests.support.local_runs import watch_steps
 from tests.support.seeds import start_unseeded
@@ -55,7 +55,7 @@ KILLED_SCRIPT = """
 import os, signal, sys
 sys.modules.update(dict.fromkeys(["libp2p", "plyvel"]))
 import torch, solvent
-from solvent.ml.submitter.local import run
+from solvent.ml.local import run
 
 def advance(runner, step, advance=run.StepRunner.advance):
     if step == 7:

@@ -1,6 +1,6 @@
 """The compiled calls of a local model stay on disk for as long as something refers to them."""
 
-from solvent.ml.submitter.train_call.local.results import Workspace
+from solvent.ml.local.held_results import Workspace
 
 
 def test_each_call_has_its_own_folder_until_the_workspace_is_gone() -> None:

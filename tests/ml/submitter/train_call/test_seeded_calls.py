@@ -16,6 +16,7 @@ from torch import nn, optim
 from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
+from solvent.ml.backend.objects.user_objects import digest_weights
 from solvent.ml.samples.global_generators import list_generator_texts
 from solvent.ml.submitter import Start
 from solvent.ml.submitter.accounting.journal import list_runs, locked
@@ -29,7 +30,6 @@ from solvent.ml.submitter.train_call.reuse.stored_tasks import (
     was_delivered,
     write_fingerprint,
 )
-from solvent.ml.submitter.train_call.user_objects import digest_weights
 from tests.support.notebook import Notebook
 from tests.support.restarts import crashing_before_load, restart_process
 from tests.support.seeds import start_unseeded

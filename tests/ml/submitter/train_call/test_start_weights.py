@@ -18,15 +18,16 @@ import solvent
 from solvent.downloads.url_policy import PUBLIC_ONLY
 from solvent.machine import atomic_files
 from solvent.machine.directories import data_path
+from solvent.ml.backend.objects import user_objects
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.submitter.engine.cache_limit import LIMIT_VARIABLE, prune_weights
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, NothingTrained
 from solvent.ml.submitter.tasks.results import Trained, kept_folder
 from solvent.ml.submitter.tasks.task_files import compile_into, tasks_folder
-from solvent.ml.submitter.train_call import stages, user_objects
 from solvent.ml.submitter.train_call.reuse import fingerprint, identity
 from solvent.ml.submitter.train_call.reuse.stored_tasks import read_fingerprint, write_fingerprint
+from solvent.ml.train import stages
 from solvent.ml.training import hashing
 from solvent.ml.training.bundle import START_FILE
 from solvent.ml.training.weights.weight_cache import cache_folder, list_shared

@@ -14,10 +14,10 @@ from torch import nn
 
 import solvent
 from solvent.errors import WaitTimedOut
+from solvent.ml.backend.objects.user_objects import digest_weights
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
 from solvent.ml.patching import assigning
 from solvent.ml.submitter.retry import repeat
-from solvent.ml.submitter.train_call.user_objects import digest_weights
 from solvent.ml.turns import leaving_turn, taking_turn
 
 ROWS = torch.arange(64.0).reshape(16, 4) / 64, torch.arange(16) % 2

@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from solvent.machine.atomic_files import write_atomically
-from solvent.ml.submitter.local.run import LocalRun
-from solvent.ml.submitter.local.saved_states import INPUTS_FOLDER
-from solvent.ml.submitter.tasks.local_results import LocalResult
+from solvent.ml.local.folders import LocalResult
+from solvent.ml.local.held_results import LATER_CALL_PREFIX, STATE_FILE, Workspace
+from solvent.ml.local.run import LocalRun
+from solvent.ml.local.saved_states import INPUTS_FOLDER
 from solvent.ml.submitter.tasks.task_files import copy_bundle
-from solvent.ml.submitter.train_call.local.results import LATER_CALL_PREFIX, STATE_FILE, Workspace
 from solvent.ml.training.bundle import Bundle, BundleRecord
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.codec import Record, decode, encode

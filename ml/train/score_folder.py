@@ -17,15 +17,15 @@ from solvent.client import Client
 from solvent.formats.four_bit import find_codes
 from solvent.formats.half_precision import find_halves
 from solvent.formats.model_format import MODEL_CONFIG
+from solvent.ml.backend.folders.folder_inputs import add_score_inputs
+from solvent.ml.local.folders import LocalResult, add_local_score, write_local_folder
+from solvent.ml.local.held_results import HeldResult
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import patiently
-from solvent.ml.submitter.tasks.folder_inputs import add_score_inputs
-from solvent.ml.submitter.tasks.local_results import LocalResult, add_local_score, write_local_folder
 from solvent.ml.submitter.tasks.results import Trained, fetch_trained, write_folder
 from solvent.ml.submitter.tasks.task_files import kept_bundle
-from solvent.ml.submitter.train_call.certified_folder import refuse_folder
-from solvent.ml.submitter.train_call.local.results import HeldResult
+from solvent.ml.submitter.train_call.paid_result import refuse_folder
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.saved_models.evaluations import add_evaluation, list_evaluations, read_leaves
 from solvent.ml.training.saved_models.folder_update import EarlierResult

@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from typing import Any, NamedTuple
 
-from solvent.ml.submitter.local.run import LocalRun
+from solvent.ml.backend.objects.user_objects import UserObjects
+from solvent.ml.local.backend import LocalCall
+from solvent.ml.local.run import LocalRun
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.call import NO_STOPS, LoopStops, TrainingCall
-from solvent.ml.submitter.train_call.local.call import LocalCall
 from solvent.ml.submitter.train_call.model_origin import RecordingSeed
-from solvent.ml.submitter.train_call.user_objects import UserObjects
 from solvent.ml.training.bundle import Bundle
 
 

@@ -16,32 +16,32 @@ from typing import Any
 from solvent.client import Client
 from solvent.errors import RpcFailed
 from solvent.following import fetch_losses
+from solvent.ml.backend.objects.user_objects import UserObjects
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
 from solvent.ml.capture.host.garbage import collect_earlier_trainings, collecting_only_new_objects
 from solvent.ml.capture.host.saved_objects import restoring_on_error
+from solvent.ml.local.backend import TRAINED_LOCALLY, LocalCall
+from solvent.ml.local.run import LocalRun
+from solvent.ml.local.training import LocalParts
 from solvent.ml.submitter.accounting.journal import EntryState
 from solvent.ml.submitter.engine.evidence import read_saved_losses
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.plan import CheckpointStops, Stops
 from solvent.ml.submitter.retry import patiently
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.reported_metrics import fetch_metrics
-from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
 from solvent.ml.submitter.train_call.call import LoopStops, TrainingCall, await_round, follow_round
-from solvent.ml.submitter.train_call.compilation import read_tried_format
 from solvent.ml.submitter.train_call.confirmation import describe_cost
-from solvent.ml.submitter.train_call.local.call import TRAINED_LOCALLY, LocalCall
-from solvent.ml.submitter.train_call.local.parts import LocalParts
 from solvent.ml.submitter.train_call.model_origin import RecordingSeed, forgetting_loads_on_error
 from solvent.ml.submitter.train_call.trainers.deleted_states import restore_state
 from solvent.ml.submitter.train_call.trainers.kept_states import KeptStates
 from solvent.ml.submitter.train_call.trainers.replayed_weights import ReplayedWeights
-from solvent.ml.submitter.train_call.trainers.rollback import resetting_optimizer_on_error, resetting_weights_on_error
 from solvent.ml.submitter.train_call.trainers.trainer_checkpoints import InterruptedRuns, Position
 from solvent.ml.submitter.train_call.trainers.unsettled_parts import UnsettledParts, settle_checkpoints
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
-from solvent.ml.submitter.train_call.user_objects import UserObjects
+from solvent.ml.train.adapter import Adapter, Completed, Resumed
+from solvent.ml.train.compilation import read_tried_format
+from solvent.ml.train.rollback import resetting_optimizer_on_error, resetting_weights_on_error
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.metric_log import MetricTable
 from solvent.ml.training.differences import Difference, Kind

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from solvent.certificates.evidence import LocalEvidence, LocalTask
 from solvent.certificates.texts import Text
 from solvent.certificates.validation import verify_tasks
-from solvent.ml.submitter.tasks.folder_inputs import Warn, add_score_inputs, add_training_inputs
+from solvent.ml.backend.folders.folder_inputs import Warn, add_score_inputs, add_training_inputs
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.saved_models.evaluations import write_score
 from solvent.ml.training.saved_models.folder_update import EarlierResult, validate_destination

@@ -9,19 +9,15 @@ from typing import NamedTuple
 from torch import nn
 
 from solvent.formats.model_format import ModelFormat
+from solvent.ml.backend.inputs.embedded_tensors import upload_embedded, upload_rows
+from solvent.ml.backend.objects.optimizer_state import digest_optimizer_state, read_optimizer_state, without_state
+from solvent.ml.backend.objects.user_objects import UserObjects, build_placeholder_init
 from solvent.ml.capture.optim.initial_state import ParameterState, using_optimizer_state
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.shared_memory import SHARES_MEMORY, find_shared_memory
 from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
-from solvent.ml.submitter.inputs.embedded_tensors import upload_embedded, upload_rows
 from solvent.ml.submitter.inputs.start_state import FRESH, Start
 from solvent.ml.submitter.train_call.call import Call
-from solvent.ml.submitter.train_call.optimizer_state import (
-    digest_optimizer_state,
-    read_optimizer_state,
-    without_state,
-)
-from solvent.ml.submitter.train_call.user_objects import UserObjects, build_placeholder_init
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.weights.start_weights import find_drawn, find_untouched
 from solvent.runtime.pallets.tasks.programs import check_bytes

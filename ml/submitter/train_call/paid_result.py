@@ -18,6 +18,7 @@ from solvent.certificates.records import verify_evidence
 from solvent.client import Client
 from solvent.formats.model_format import ModelFormat
 from solvent.machine.directories import expand_home
+from solvent.ml.backend.objects.user_objects import digest_weight_roots
 from solvent.ml.capture.model_folder.companions import find_processor
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.submitter.accounting.journal import find_run, record_result
@@ -27,8 +28,7 @@ from solvent.ml.submitter.retry import patiently
 from solvent.ml.submitter.tasks.results import Trained, fetch_trained, validate_consent, write_folder
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.model_origin import Origin
-from solvent.ml.submitter.train_call.unsaved_changes import describe_unsaved_changes, read_trained_format
-from solvent.ml.submitter.train_call.user_objects import digest_weight_roots
+from solvent.ml.train.unsaved_changes import describe_unsaved_changes, read_trained_format
 from solvent.ml.training.saved_models.folder_update import WEIGHTS_FILES, EarlierResult, validate_destination
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
 from solvent.ml.training.saved_models.suggestion import describe_verification

@@ -1,6 +1,6 @@
 """`solvent.evaluate`: score a model in one call, locally or on the network. Repeating it does not pay twice.
 
-This module checks the arguments and connects. `solvent.ml.submitter.evaluate_call.stages` shows what happens then.
+This module checks the arguments and connects. `solvent.ml.train.evaluation` shows what happens then.
 """
 
 from __future__ import annotations
@@ -11,17 +11,17 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from solvent.connection.interception import get_stand_in
-from solvent.ml.submitter.acceptance import read_accept
+from solvent.ml.api.train import _connected, never_silent, without_traceback
+from solvent.ml.backend.acceptance import read_accept
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.engine.publication import with_consent
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
-from solvent.ml.submitter.train import _connected, never_silent, without_traceback
 from solvent.ml.torch_version import warn_if_torch_is_untested
 
 if TYPE_CHECKING:
     import torch
 
-    from solvent.ml.submitter.evaluate_call.results import Evaluation
+    from solvent.ml.backend.scores import Evaluation
 
 
 @without_traceback
@@ -87,8 +87,10 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     # These import PyTorch, which must come after the check of its version.
     from solvent.ml.capture.evaluation.config import describe_evaluation, is_trainer, split_trainer
     from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
+    from solvent.ml.local.terms import read_device, validate_local
     from solvent.ml.submitter.evaluate_call.runs import Payment
-    from solvent.ml.submitter.evaluate_call.stages import (
+    from solvent.ml.submitter.train_call.confirmation import ask_user
+    from solvent.ml.train.evaluation import (
         describe_local,
         describe_requested,
         open_folder,
@@ -96,8 +98,6 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
         run_evaluations,
         run_local_evaluations,
     )
-    from solvent.ml.submitter.local.terms import read_device, validate_local
-    from solvent.ml.submitter.train_call.confirmation import ask_user
 
     limit = None if budget is None else parse_solv(budget, "budget")
     request = with_consent(request, public)

@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import IO, Any, cast
 
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
+from solvent.ml.local.backend import LocalCall
+from solvent.ml.local.run import LocalRun
 from solvent.ml.progress import interrupting
-from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.tasks.results import Trained
-from solvent.ml.submitter.train_call.local.call import LocalCall
 from solvent.ml.submitter.train_call.trainers.replayed_weights import load_in_place
 from solvent.ml.training.checkpoints.metric_log import select_reports
 from solvent.ml.training.tensors import Tensors

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from solvent.ml.submitter.errors import InvalidRequest, KnownDifference
+from solvent.ml.errors import InvalidRequest, KnownDifference
 from solvent.ml.training.differences import Difference, Kind
 
 NOTHING_TRAINED = "Solvent may not do what your script says, so nothing was trained or paid."

@@ -19,31 +19,25 @@ from torch.optim import Optimizer
 from solvent.certificates.records import verify_evidence
 from solvent.formats.model_format import PLAIN
 from solvent.machine.atomic_files import write_atomically
+from solvent.ml.backend.inputs.embedded_tensors import require_no_rows
+from solvent.ml.backend.objects.optimizer_state import digest_optimizer_roots, read_optimizer_state
+from solvent.ml.backend.objects.user_objects import UserObjects, digest_weight_roots
 from solvent.ml.capture.model_folder.companions import find_processor
 from solvent.ml.capture.user_step.wrappers import unwrap
+from solvent.ml.local.folders import LocalResult, write_local_folder
+from solvent.ml.local.held_results import STATE_FILE, HeldResult, Workspace, find_held, move_to_disk, remember_held
+from solvent.ml.local.run import DIGEST, LocalRun, show_digest
+from solvent.ml.local.saved_states import states_folder
+from solvent.ml.local.stored_runs import reopen_run, store_run
 from solvent.ml.progress import stage
 from solvent.ml.submitter.accounting.task_names import read_record
 from solvent.ml.submitter.engine.cache_limit import prune_weights, read_limit
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.inputs.continued_format import compare_formats
-from solvent.ml.submitter.inputs.embedded_tensors import require_no_rows
 from solvent.ml.submitter.inputs.start_state import FRESH, Start, fit_to_state, require_same_map
-from solvent.ml.submitter.local.run import DIGEST, LocalRun, show_digest
-from solvent.ml.submitter.local.saved_states import states_folder
 from solvent.ml.submitter.pricing.task_terms import cheapest_interval, usable_interval
-from solvent.ml.submitter.tasks.local_results import LocalResult, write_local_folder
 from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.train_call.call import Call
-from solvent.ml.submitter.train_call.compilation import CompiledTraining, compile_training
-from solvent.ml.submitter.train_call.local.results import (
-    STATE_FILE,
-    HeldResult,
-    Workspace,
-    find_held,
-    move_to_disk,
-    remember_held,
-)
-from solvent.ml.submitter.train_call.local.stored_runs import reopen_run, store_run
 from solvent.ml.submitter.train_call.model_origin import (
     Origin,
     RecordingSeed,
@@ -51,11 +45,10 @@ from solvent.ml.submitter.train_call.model_origin import (
     remember_advanced,
     was_trained_by_this_process,
 )
-from solvent.ml.submitter.train_call.optimizer_state import digest_optimizer_roots, read_optimizer_state
 from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
 from solvent.ml.submitter.train_call.reuse.seeds import TASK_SEEDS, derive_script_seed, find_user_seed
-from solvent.ml.submitter.train_call.unsaved_changes import describe_unsaved_changes
-from solvent.ml.submitter.train_call.user_objects import UserObjects, digest_weight_roots
+from solvent.ml.train.compilation import CompiledTraining, compile_training
+from solvent.ml.train.unsaved_changes import describe_unsaved_changes
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.saved_models.folder_update import EarlierResult
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files

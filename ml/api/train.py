@@ -1,6 +1,6 @@
 """`solvent.train`: train a model in one call, which a seeded script can repeat without paying twice.
 
-This module checks the arguments and connects. `solvent.ml.submitter.train_call.stages` shows what happens then.
+This module checks the arguments and connects. `solvent.ml.train.stages` shows what happens then.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 from solvent.client import Client
 from solvent.connection.interception import TrainArguments, get_stand_in
 from solvent.errors import ClientError, NodeUnreachable
+from solvent.ml.backend.acceptance import read_accept
 from solvent.ml.capture.host.user_code import find_users_error
 from solvent.ml.progress import breaking_silence
-from solvent.ml.submitter.acceptance import read_accept
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.engine.cache_limit import holding_weights
 from solvent.ml.submitter.engine.publication import require_consent_unless_resumable, with_consent
@@ -211,11 +211,11 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     from solvent.ml.capture.frontends.accelerated import unwrap_prepared, validate_one_process
     from solvent.ml.capture.frontends.processes import explaining_processes
     from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
-    from solvent.ml.submitter.local.terms import read_device, validate_local
+    from solvent.ml.local.backend import LocalCall, calling_locally
+    from solvent.ml.local.terms import read_device, validate_local
     from solvent.ml.submitter.train_call.call import Payer, TrainingCall
-    from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
-    from solvent.ml.submitter.train_call.local.call import LocalCall, calling_locally
-    from solvent.ml.submitter.train_call.stages import build_adapter, run_stages
+    from solvent.ml.submitter.train_call.paid_result import CertifiedFolder
+    from solvent.ml.train.stages import build_adapter, run_stages
 
     limit = None if budget is None else parse_solv(budget, "budget")
     request = with_consent(request, public)

@@ -22,12 +22,12 @@ from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.devices import gpu_number, open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.spare_memory import compute_spare_memory
+from solvent.ml.local.folders import LocalResult, build_local_spec
+from solvent.ml.local.saved_states import SavedStates, prune_states, states_folder
 from solvent.ml.progress import Advance, stage
 from solvent.ml.submitter.engine.pay_once import derive_order_seed
 from solvent.ml.submitter.inputs.cut_parts import read_inputs
-from solvent.ml.submitter.local.saved_states import SavedStates, prune_states, states_folder
 from solvent.ml.submitter.pricing.task_terms import cheapest_interval
-from solvent.ml.submitter.tasks.local_results import LocalResult, build_local_spec
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.hashing import compute_state_root

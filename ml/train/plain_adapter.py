@@ -10,20 +10,20 @@ from weakref import WeakSet
 
 from torch.optim import Optimizer
 
+from solvent.ml.backend.objects.user_objects import UserObjects
 from solvent.ml.capture.frontends.accelerated import advance_epoch, keeping_epoch, unwrap_prepared
 from solvent.ml.capture.host.saved_objects import restoring_on_error
 from solvent.ml.capture.validate.mode_switches import find_changed_in_eval, with_training_weights
+from solvent.ml.local.backend import TRAINED_LOCALLY, LocalCall
+from solvent.ml.local.run import LocalRun
 from solvent.ml.submitter.errors import NothingTrained
-from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.plan import ONLY_VARIANT
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import MODEL, Trained, describe_loss_rows
-from solvent.ml.submitter.train_call.adapter import Adapter
 from solvent.ml.submitter.train_call.call import Call, TrainingCall, follow_round
 from solvent.ml.submitter.train_call.confirmation import describe_cost
-from solvent.ml.submitter.train_call.local.call import TRAINED_LOCALLY, LocalCall
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
-from solvent.ml.submitter.train_call.user_objects import UserObjects
+from solvent.ml.train.adapter import Adapter
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.differences import Difference, Kind
 from solvent.text.terminal import print_line

@@ -24,18 +24,21 @@ from solvent.client import Client
 from solvent.connection.interception import get_stand_in
 from solvent.development import describe_interruption
 from solvent.formats.evaluation_format import COLUMNS, TABLE_PREFIX
+from solvent.ml.backend.acceptance import require_accepted
+from solvent.ml.backend.inputs.embedded_tensors import require_no_rows, upload_rows
+from solvent.ml.backend.scores import Evaluation, read_evaluation
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, list_trainer_differences
 from solvent.ml.capture.host.child_process import may_compare
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.mode_switches import has_own_modes
-from solvent.ml.submitter.acceptance import require_accepted
+from solvent.ml.local.held_results import HeldResult, find_held
+from solvent.ml.local.run import LocalRun, show_digest
 from solvent.ml.submitter.accounting.task_names import TASK_ID
 from solvent.ml.submitter.engine.cache_limit import holding_weights
 from solvent.ml.submitter.engine.early_refusal import compile_within_budget
 from solvent.ml.submitter.engine.publication import require_consent_unless_resumable
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
-from solvent.ml.submitter.evaluate_call.results import Evaluation, read_evaluation
 from solvent.ml.submitter.evaluate_call.runs import (
     Payment,
     claiming,
@@ -48,23 +51,20 @@ from solvent.ml.submitter.evaluate_call.runs import (
     require_not_misread,
     start_within_budget,
 )
-from solvent.ml.submitter.evaluate_call.score_folder import ScoreFolder
 from solvent.ml.submitter.events import BriefDisplay, TaskProgress
-from solvent.ml.submitter.inputs.embedded_tensors import require_no_rows, upload_rows
 from solvent.ml.submitter.inputs.start_state import Start, fit_to_state, require_same_map
 from solvent.ml.submitter.launch.cost_cap import count_spent
-from solvent.ml.submitter.local.run import LocalRun, show_digest
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.retry import Waiting, patiently
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.tasks.results import Trained, fetch_trained
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import kept_bundle
-from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder, require_certifiable
 from solvent.ml.submitter.train_call.confirmation import describe_cost
 from solvent.ml.submitter.train_call.default_name import name_model
-from solvent.ml.submitter.train_call.local.results import HeldResult, find_held
 from solvent.ml.submitter.train_call.model_origin import Origin
+from solvent.ml.submitter.train_call.paid_result import CertifiedFolder, require_certifiable
+from solvent.ml.train.score_folder import ScoreFolder
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.column_names import read_column_names
 from solvent.ml.training.datasets.data import ColumnNames

@@ -19,8 +19,8 @@ from solvent.certificates.scores import name_statement, read_statement
 from solvent.certificates.standings import resumes_origin
 from solvent.certificates.weights import Leaf, find_certified_format, name_model
 from solvent.machine.sizes import format_size, measure_size
+from solvent.ml.backend.folders.kept_inputs import KeptStart, find_samples, find_scalars, find_start, list_bundles
 from solvent.ml.progress import stage
-from solvent.ml.submitter.tasks.kept_inputs import KeptStart, find_samples, find_scalars, find_start, list_bundles
 from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.saved_models import input_files

@@ -12,23 +12,23 @@ from functools import partial
 from typing import Any
 
 from solvent.connection.interception import TrainArguments
+from solvent.ml.backend.acceptance import require_accepted
+from solvent.ml.backend.objects.user_objects import UserObjects
 from solvent.ml.capture.host.frame_stack import with_large_frame_stack
 from solvent.ml.capture.validate.final_probe import describe_final_difference
-from solvent.ml.submitter.acceptance import require_accepted
+from solvent.ml.local.backend import LocalCall
+from solvent.ml.local.run import LocalRun
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.local.run import LocalRun
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.train_call.adapter import Adapter, Completed, Resumed
 from solvent.ml.submitter.train_call.budget_check import identify_within_budget
 from solvent.ml.submitter.train_call.call import TrainingCall
-from solvent.ml.submitter.train_call.certified_folder import CertifiedFolder
-from solvent.ml.submitter.train_call.compilation import compile_training
-from solvent.ml.submitter.train_call.local.call import LocalCall
 from solvent.ml.submitter.train_call.open_run import open_run
-from solvent.ml.submitter.train_call.plain_adapter import PlainAdapter
+from solvent.ml.submitter.train_call.paid_result import CertifiedFolder
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining, identify_training
-from solvent.ml.submitter.train_call.trainers.trainer_adapter import TrainerAdapter
-from solvent.ml.submitter.train_call.user_objects import UserObjects
+from solvent.ml.train.adapter import Adapter, Completed, Resumed
+from solvent.ml.train.compilation import compile_training
+from solvent.ml.train.plain_adapter import PlainAdapter
+from solvent.ml.train.trainer_adapter import TrainerAdapter
 from solvent.ml.training import compiler_version
 from solvent.ml.training.differences import Difference, Kind
 

@@ -1,0 +1,1 @@
+"""What both backends need to write a certified folder."""

@@ -1,0 +1,1 @@
+"""The user's model and optimizer: describing and identifying them, and their seeds."""

@@ -1,1 +1,0 @@
-"""What `solvent.train(..., local=True)` has in place of a payer and a network."""

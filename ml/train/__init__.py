@@ -1,0 +1,1 @@
+"""Training and evaluating, on any backend. Start at `stages` and `evaluation`."""
