@@ -14,8 +14,9 @@ from solvent.cli.worker_folders import WORKERS, list_worker_folders, locking
 from solvent.machine.directories import cache_path, data_path
 from solvent.machine.sizes import measure_files, measure_size
 from solvent.ml import training
+from solvent.ml.backend.inputs.cache_holds import read_limit
 from solvent.ml.local.saved_states import states_folder
-from solvent.ml.submitter.engine.cache_limit import list_weights, read_limit
+from solvent.ml.submitter.engine.cache_limit import list_weights
 from solvent.ml.workers.resources.limits import BLOBS
 from solvent.ml.workers.resources.task_folders import CHECKPOINTS, list_task_folders, list_used_downloads, read_end_time
 

@@ -15,7 +15,8 @@ import pkgutil
 import re
 import textwrap
 from collections.abc import Iterator
-from dataclasses import dataclass
+from copy import copy
+from dataclasses import dataclass, is_dataclass
 from functools import cache
 from importlib import import_module
 from itertools import pairwise
@@ -224,6 +225,18 @@ def render_class(definition: ast.ClassDef, docstring: str, entry: Entry) -> Iter
     yield from methods
 
 
+def inline_bases(definition: ast.ClassDef, class_: type) -> ast.ClassDef:
+    """Return a class with the members of its base in place of that base, if that is a dataclass of another module."""
+    base = class_.__base__
+    if base is None or not is_dataclass(base) or base.__module__ == class_.__module__:
+        return definition
+    inherited, _ = find_definition(base.__module__, base.__name__)
+    assert isinstance(inherited, ast.ClassDef)
+    inlined = copy(inherited)
+    inlined.name, inlined.body = definition.name, [*inherited.body, *definition.body[1:]]  # without the docstring
+    return inlined
+
+
 def render_name(module: str, name: str, entry: Entry) -> Iterator[str]:
     """Yield the paragraphs of a module's member, under its shortest path. ``entry`` selects a class's members."""
     is_exported = name in solvent.__all__ and getattr(solvent, name) is getattr(import_module(module), name)
@@ -232,7 +245,7 @@ def render_name(module: str, name: str, entry: Entry) -> Iterator[str]:
         yield f"Also `{module}.{name}`."
     statement, docstring = find_definition(module, name)
     if isinstance(statement, ast.ClassDef):
-        yield from render_class(statement, docstring, entry)
+        yield from render_class(inline_bases(statement, getattr(import_module(module), name)), docstring, entry)
         return
     if isinstance(statement, Function):
         yield render_code(render_signature(name, statement, is_method=False))

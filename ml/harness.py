@@ -30,7 +30,8 @@ from solvent.certificates.standings import explain_unvouched
 from solvent.certificates.texts import MAX_POSITIONS, Text, Tokens
 from solvent.connection.interception import get_stand_in
 from solvent.formats.evaluation_format import TOKENS
-from solvent.ml.api.train import _connected
+from solvent.ml.api.backends import UNPAID, connected, pruning_afterwards, read_device
+from solvent.ml.backend.inputs.start_state import FRESH
 from solvent.ml.backend.scores import order_rows
 from solvent.ml.capture.evaluation.binding import NEXT_TOKENS
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, describe_evaluation
@@ -42,15 +43,15 @@ from solvent.ml.certificates.score_programs import has_data, require_program
 from solvent.ml.certificates.verifying import verify_by_replay
 from solvent.ml.generation.confirming import Texts, generate_texts
 from solvent.ml.generation.prompts import Prompt, build_prompt, validate_positions
-from solvent.ml.local.terms import read_device
+from solvent.ml.local.evaluator import LocalEvaluator
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.accounting.task_names import TASK_ID
 from solvent.ml.submitter.engine.publication import require_consent_unless_resumable, with_consent
 from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.evaluate_call.evaluator import NetworkEvaluator
 from solvent.ml.submitter.evaluate_call.runs import Payment
-from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
-from solvent.ml.train.evaluation import open_folder, run_evaluations, run_local_evaluations
+from solvent.ml.train.evaluation import open_folder, run_evaluations
 from solvent.ml.turns import taking_turn
 from solvent.text.terminal import print_line
 from solvent.text.user_warnings import warn_user
@@ -111,7 +112,7 @@ class SolventLM(HFLM):  # type: ignore[misc]
             raise InvalidRequest("SolventLM needs a `budget` in SOLV for the network, or `local=True`")
         self._budget = 0 if budget is None else parse_solv(budget, "budget")
         self._local_device = None if get_stand_in() else read_device(local)  # a verifier may lack the script's GPU
-        self._folder = open_folder(certify, DATASET, include_data=include_data, is_local=local is not False)
+        self._folder = open_folder(certify, DATASET, include_data=include_data, unpaid=UNPAID if local is False else "")
         self._account = account
         self._request = with_consent(request, public)
         if name and TASK_ID.fullmatch(name):
@@ -238,7 +239,7 @@ class SolventLM(HFLM):  # type: ignore[misc]
 
     def _generate(self, prompts: Collection[Prompt]) -> Texts:
         if not self._local_device and not get_stand_in():  # drafting takes long
-            with _connected(self._account) as (_, client):
+            with connected(self._account) as (_, client):
                 require_consent_unless_resumable(client, self._request)
         return generate_texts(self.model, prompts, _parse_batch_size(self._draft_batch_size), self._find_refuted)
 
@@ -282,7 +283,11 @@ class SolventLM(HFLM):  # type: ignore[misc]
         if stand_in := get_stand_in():
             return [evaluation.rows for evaluation in stand_in.evaluate(configs)]
         if self._local_device:
-            evaluations = run_local_evaluations(self._local_device, configs, self._request, self._folder)
+            evaluator = LocalEvaluator(
+                self._local_device, self._request.checkpoint_interval, bool(self._request.readers)
+            )
+            with pruning_afterwards():
+                evaluations = run_evaluations(evaluator, configs, self._folder)
             return [evaluation.rows for evaluation in evaluations]
         requests = b"".join(config.rows.data.root for config in configs)
         reserved = sum(amount for other, amount in self._reserved.items() if other != requests)
@@ -291,9 +296,9 @@ class SolventLM(HFLM):  # type: ignore[misc]
         def reserve(maximum: int) -> None:  # if the call raises, its tasks go on
             self._reserved[requests] = self._reserved.get(requests, 0) + maximum
 
-        with _connected(self._account) as (secret_key, client):
+        with connected(self._account) as (secret_key, client):
             payment = Payment(secret_key, client, remaining, confirm=reserve)
-            evaluations = run_evaluations(payment, configs, self._request, self._folder, self._name)
+            evaluations = run_evaluations(NetworkEvaluator(payment, self._request, self._name), configs, self._folder)
         self._reserved.pop(requests, None)
         self._costs |= {evaluation.task: evaluation.cost for evaluation in evaluations}
         return [evaluation.rows for evaluation in evaluations]

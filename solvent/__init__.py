@@ -20,9 +20,9 @@ if TYPE_CHECKING:
     from solvent.light import LightClient
     from solvent.ml.api.evaluate import evaluate
     from solvent.ml.api.train import train
+    from solvent.ml.backend.inputs.start_state import Start
     from solvent.ml.certificates.verifying import verify_by_replay
     from solvent.ml.harness import SolventLM as SolventLM
-    from solvent.ml.submitter.inputs.start_state import Start
     from solvent.ml.submitter.plan import Parts, Rule, Single
     from solvent.ml.submitter.request import Request
     from solvent.ml.submitter.run import Run, submit
@@ -70,7 +70,7 @@ _MODULES = {
     "client": ("Client", "Outcome", "Submitted"),
     "development": ("dev",),
     "ml.submitter.request": ("Request",),
-    "ml.submitter.inputs.start_state": ("Start",),
+    "ml.backend.inputs.start_state": ("Start",),
     "certificates.verifying": ("verify_folder",),
     "ml.certificates.verifying": ("verify_by_replay",),
     "light": ("LightClient",),

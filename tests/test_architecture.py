@@ -50,9 +50,9 @@ ON_DEMAND = {
         "certificates.verifying.verify_by_replay",
         "harness.SolventLM",
         "submitter.request.Request",
-        "submitter.inputs.start_state.Start",
-        "submitter.train.train",
-        "submitter.evaluate.evaluate",
+        "backend.inputs.start_state.Start",
+        "api.train.train",
+        "api.evaluate.evaluate",
         "submitter.plan.Parts",
         "submitter.plan.Rule",
         "submitter.plan.Single",
@@ -130,7 +130,11 @@ ROOMS: dict[str, tuple[str, ...]] = {
         "tolerant",
         "dispute",
         "workers",
+        "backend",
+        "local",
         "submitter",
+        "train",
+        "api",
         "workloads",
         "certificates",
         "generation",
@@ -160,7 +164,6 @@ ROOMS: dict[str, tuple[str, ...]] = {
     ),
     "ml/submitter": (
         "errors.py",
-        "acceptance.py",
         "migrations.py",
         "plan.py",
         "retry.py",
@@ -174,7 +177,6 @@ ROOMS: dict[str, tuple[str, ...]] = {
         "outputs",
         "events.py",
         "engine",
-        "local",
         "run.py",
         "launch",
         "account.py",
@@ -183,6 +185,7 @@ ROOMS: dict[str, tuple[str, ...]] = {
         "evaluate_call",
         "evaluate.py",
     ),
+    "ml/backend": ("inputs", "objects", "folders"),
     "ml/workers": (
         "outage",
         "telemetry",
@@ -203,6 +206,18 @@ ROOMS: dict[str, tuple[str, ...]] = {
 """Package -> its rooms; a room imports only those before it, and what lies beside them.
 
 An order that names a file names all, so that no cycle can pass through a file beside the rooms."""
+
+PUBLIC_PATHS = {"ml/submitter/train.py", "ml/submitter/evaluate.py"}
+"""Modules that only export a function of `ml/api` under the path that the manual gives."""
+
+MARKET = ("ml.submitter", "ml.workloads", "solvent.client", "solvent.reads", "solvent.following", "solvent.extrinsics")
+KEPT_APART = {
+    "ml/train": (*MARKET, "ml.local"),
+    "ml/backend": MARKET,
+    "ml/local": MARKET,
+    "ml/submitter": ("ml.local",),
+}
+"""Package -> what it must not import, besides the rooms after it."""
 
 RUNTIME_MODULES = {
     "__future__",
@@ -309,10 +324,22 @@ def test_a_subpackage_imports_only_subpackages_before_it(package: str) -> None:
     wrong = []
     for path, tree in sources(package):
         room = Path(path).relative_to(package).parts[0]
-        later = prefixes[order.index(room) + 1 :] if room in order else ()
+        later = prefixes[order.index(room) + 1 :] if room in order and path not in PUBLIC_PATHS else ()
         for line, module in imported_names(tree):
             if f"{module}.".startswith(later):
                 wrong.append(f"{path}:{line} imports {module}")
+    assert not wrong, "\n".join(wrong)
+
+
+@pytest.mark.parametrize("package", KEPT_APART)
+def test_training_knows_no_backend_and_the_backends_do_not_know_each_other(package: str) -> None:
+    forbidden = tuple(f"{name}." for name in KEPT_APART[package])
+    wrong = [
+        f"{path}:{line} imports {module}"
+        for path, tree in sources(package)
+        for line, module in imported_names(tree)
+        if f"{module}.".startswith(forbidden)
+    ]
     assert not wrong, "\n".join(wrong)
 
 

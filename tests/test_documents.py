@@ -45,11 +45,11 @@ def test_each_function_of_the_walkthrough_exists(step: str) -> None:
     assert callable(value)
 
 
-def test_the_map_of_the_trainers_names_files_that_exist() -> None:
+def test_the_flow_of_a_training_names_files_that_exist() -> None:
     text = (ROOT / "ARCHITECTURE.md").read_text(encoding="utf-8")
-    section = text.split("\n### Trainers\n", 1)[1].split("\n## ", 1)[0]
-    packages = re.findall(r"^\| `([\w/]+)`", section, flags=re.MULTILINE)
-    files = re.findall(r"`([\w/]+\.py)`", section)
+    section = text.split("\n## The flow of `solvent.train`\n", 1)[1].split("\n## ", 1)[0]
+    packages = re.findall(r"`(ml/[\w/]+/)`", section)
+    files = re.findall(r"`(\w+\.py)`", section)
     assert files
     for file in files:
         assert any((ROOT / package / file).exists() for package in packages), file

@@ -16,6 +16,8 @@ from tests.support.tiers import LONG_STORIES, ROOT, find_marking_mistake, get_fo
 SLOWER = re.compile(r"mark\.(story|slow|extended(?!\(except_cases))\b")
 IMPORT = re.compile(r"^(?:from|import) (solvent[\w.]*)(?: import (\([^)]*\)|.*))?", re.MULTILINE)
 TESTED_THROUGH = {
+    "ml.api": "ml.train",
+    "ml.backend.folders": "ml.train",
     "ml.capture.frontends.trainers.guards": "ml.capture.frontends.trainers",
     "ml.capture.frontends.trainers.libraries": "ml.capture.frontends.trainers",
     "ml.capture.lowering": "ml.capture.trace.standard_step",

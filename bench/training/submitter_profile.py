@@ -54,12 +54,14 @@ ACTIVITIES = {
     "solvent.connection.blobs:_transfer": TRANSFERS,
     "solvent.connection.blobs:read_blob_from_disk": TRANSFERS,
     "solvent.runtime.commitments:chunk_leaves": TRANSFERS,
-    "solvent.ml.submitter.train_call.call:TrainingCall.load": LOADING,
-    "solvent.ml.submitter.train_call.call:TrainingCall.load_checkpoint": LOADING,
-    "solvent.ml.backend.objects.user_objects:_digest_tensors": LOADING,
+    "solvent.ml.submitter.train_call.call:PaidCall.load": LOADING,
+    "solvent.ml.submitter.train_call.call:PaidCall.load_checkpoint": LOADING,
+    "solvent.ml.backend.objects.digests:_digest_tensors": LOADING,
     # Solvent's bookkeeping within the functions above.
     "solvent.ml.exact.executor:Executor.__init__": REST,
-    "solvent.ml.train.trainer_adapter:_PartTrainer.train_until": REST,
+    "solvent.ml.submitter.train_call.trainers.paid_parts:PaidParts.advance": REST,
+    "solvent.ml.submitter.train_call.trainers.paid_parts:PaidParts.read_losses": REST,
+    "solvent.ml.submitter.train_call.trainers.paid_parts:PaidParts.load": REST,
 }
 """Function -> activity. A sample counts for the innermost of these functions on its stack, or else for `REST`."""
 

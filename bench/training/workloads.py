@@ -19,8 +19,8 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from solvent.bench.report import Progress, Report, Table, silent
-from solvent.ml.submitter.pricing.task_terms import DEFAULT_AUDITS, cheapest_interval
-from solvent.ml.submitter.tasks.results import MODEL
+from solvent.ml.backend.inputs.intervals import DEFAULT_AUDITS, cheapest_interval
+from solvent.ml.backend.trained_state import MODEL
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import programs, run_locally, time_step

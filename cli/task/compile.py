@@ -18,9 +18,10 @@ from solvent.cli.task.options import JSON, VERBOSE, ExistingPath
 from solvent.cli.task.report import say_compiled
 from solvent.machine.sizes import format_size
 from solvent.ml import training
+from solvent.ml.backend.inputs.kept_bundles import copy_bundle
 from solvent.ml.submitter.pricing.block_space import build_placeholder, describe_refusals, get_preset_block, load_of
 from solvent.ml.submitter.tasks.private_tasks import keeps_samples_local
-from solvent.ml.submitter.tasks.task_files import capture, copy_bundle
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.agreement import describe_training
 from solvent.ml.training.local_tensors import move_local_tensors_out
 from solvent.runtime.pallets import system

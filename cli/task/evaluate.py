@@ -33,6 +33,7 @@ from solvent.cli.task.options import (
     take,
 )
 from solvent.client import Client
+from solvent.ml.api.backends import UNPAID
 from solvent.ml.backend.acceptance import read_accept
 from solvent.ml.submitter import Request, Start
 from solvent.text.terminal import print_line
@@ -85,8 +86,9 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
     interrupted evaluation, and pays nothing again. With --json, the output also has each row's results.
     """
     from solvent.ml.capture.evaluation.task_files import read_evaluation_file
+    from solvent.ml.submitter.evaluate_call.evaluator import NetworkEvaluator, with_requested_weights
     from solvent.ml.submitter.evaluate_call.runs import Payment
-    from solvent.ml.train.evaluation import open_folder, require_intended, run_evaluations, with_requested_weights
+    from solvent.ml.train.evaluation import open_folder, require_intended, run_evaluations
 
     def confirm_price(limit: int) -> None:
         if as_json or options["yes"]:
@@ -96,7 +98,7 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
 
     secret_key = read_secret(options["suri"])
     request = take(Request, options, start=Start(fine_tunes=options["weights"]))
-    folder = open_folder(options["certify"], options["dataset"], include_data=options["include_data"])
+    folder = open_folder(options["certify"], options["dataset"], include_data=options["include_data"], unpaid=UNPAID)
     with Client(url) as client, redirect_stdout(sys.stderr) if as_json else nullcontext():
         built = read_evaluation_file(file)
         model = with_requested_weights(client, built.model, request)
@@ -106,7 +108,9 @@ def evaluate(file: Path, url: str, as_json: bool, **options: Any) -> None:
         validate = partial(
             require_intended, config, built.trainer, accepted, lambda text: print_line(f"Warning: {text}.")
         )
-        (evaluation,) = run_evaluations(payment, [config], request, folder, options["called"], validate)
+        (evaluation,) = run_evaluations(
+            NetworkEvaluator(payment, request, options["called"]), [config], folder, validate
+        )
     if as_json:
         print_json(
             {

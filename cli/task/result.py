@@ -22,13 +22,15 @@ from solvent.cli.task.options import OUTPUT_FILE, model_command
 from solvent.cli.task.output_files import is_out_named
 from solvent.cli.task.report import task_label
 from solvent.client import Client
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
+from solvent.ml.backend.trained_state import describe_loss_rows
 from solvent.ml.submitter.engine.secure_model import secure_model
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch
-from solvent.ml.submitter.tasks.results import describe_loss_rows, fetch_result
+from solvent.ml.submitter.tasks.results import fetch_result
 from solvent.ml.submitter.tasks.settled_audits import accept_unaudited, list_unaudited
 from solvent.ml.submitter.tasks.snapshots import fetch_update_ends, follow, take_snapshot
-from solvent.ml.submitter.tasks.task_files import kept_bundle, open_compiled
+from solvent.ml.submitter.tasks.task_files import open_compiled
 from solvent.runtime.pallets.tasks import OVER
 
 

@@ -23,11 +23,12 @@ from solvent.cli.task.local import capture_options, device_options, opened
 from solvent.cli.task.options import JSON, OUTPUT_FILE, SECTIONS, ExistingPath
 from solvent.ml import training
 from solvent.ml.backend.acceptance import read_accept, require_accepted
+from solvent.ml.backend.inputs.intervals import cheapest_interval
+from solvent.ml.backend.inputs.start_state import Start
+from solvent.ml.backend.trained_state import describe_divergence
 from solvent.ml.progress import stage
 from solvent.ml.submitter.inputs.local_start import choose_local_start
-from solvent.ml.submitter.inputs.start_state import Start
-from solvent.ml.submitter.pricing.task_terms import cheapest_interval
-from solvent.ml.submitter.tasks.results import Trained, describe_divergence
+from solvent.ml.submitter.tasks.results import Trained
 from solvent.text.times import show_duration
 
 if TYPE_CHECKING:

@@ -16,13 +16,14 @@ from solvent.cli.task.options import name_options
 from solvent.cli.task.output_files import is_out_named, keeping_foreign
 from solvent.cli.task.plans import Curves, show_quote, show_readers, show_result
 from solvent.cli.task.report import show_maximum
+from solvent.ml.backend.trained_state import require_finite
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.events import Display, RoundFinished, RunFinished, TaskProgress, TaskReplaced
 from solvent.ml.submitter.launch.cost_cap import choose_limit, describe_excess, fit_quote, suggest_budget
 from solvent.ml.submitter.request import to_solv
 from solvent.ml.submitter.retry import Waiting, log
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.tasks.results import Trained, require_finite
+from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.tasks.task_files import remember_delivered
 from solvent.runtime.errors import SolventError
 

@@ -19,6 +19,7 @@ from solvent.cli.task.run_steps import confirm_payment, explaining_resume, forma
 from solvent.client import Client
 from solvent.development import is_own_chain
 from solvent.keys import account_of
+from solvent.ml.backend.inputs.kept_bundles import tasks_folder
 from solvent.ml.submitter.accounting.task_names import require_public_name
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.launch.cost_cap import choose_limit, create_within_budget, fit_quote
@@ -26,7 +27,6 @@ from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.tasks.keepers import advise_on_absence
 from solvent.ml.submitter.tasks.placed_models import describe_keeping
 from solvent.ml.submitter.tasks.private_tasks import explain_allowlist_shortage, resolve_allowlist
-from solvent.ml.submitter.tasks.task_files import tasks_folder
 
 
 @click.command(cls=Command, sections=SECTIONS)

@@ -1,17 +1,19 @@
 """`solvent.evaluate`: score a model in one call, locally or on the network. Repeating it does not pay twice.
 
-This module checks the arguments and connects. `solvent.ml.train.evaluation` shows what happens then.
+This module checks the arguments and chooses the backend. `solvent.ml.train.evaluation` shows what happens then.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable
+from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from solvent.connection.interception import get_stand_in
-from solvent.ml.api.train import _connected, never_silent, without_traceback
+from solvent.ml.api.backends import UNPAID, connected, pruning_afterwards, read_device, validate_local
+from solvent.ml.api.decorators import never_silent, without_traceback
 from solvent.ml.backend.acceptance import read_accept
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.engine.publication import with_consent
@@ -21,6 +23,7 @@ from solvent.ml.torch_version import warn_if_torch_is_untested
 if TYPE_CHECKING:
     import torch
 
+    from solvent.ml.backend.evaluation import Evaluator
     from solvent.ml.backend.scores import Evaluation
 
 
@@ -85,19 +88,14 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     """
     warn_if_torch_is_untested()
     # These import PyTorch, which must come after the check of its version.
+    from solvent.ml.api.columns import find_training_columns
     from solvent.ml.capture.evaluation.config import describe_evaluation, is_trainer, split_trainer
     from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
-    from solvent.ml.local.terms import read_device, validate_local
+    from solvent.ml.local.evaluator import LocalEvaluator
+    from solvent.ml.submitter.evaluate_call.evaluator import NetworkEvaluator, with_requested_weights
     from solvent.ml.submitter.evaluate_call.runs import Payment
     from solvent.ml.submitter.train_call.confirmation import ask_user
-    from solvent.ml.train.evaluation import (
-        describe_local,
-        describe_requested,
-        open_folder,
-        require_intended,
-        run_evaluations,
-        run_local_evaluations,
-    )
+    from solvent.ml.train.evaluation import open_folder, require_intended, run_evaluations
 
     limit = None if budget is None else parse_solv(budget, "budget")
     request = with_consent(request, public)
@@ -105,7 +103,7 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
     has_trainer = is_trainer(model)
     trainer = model if has_trainer else None
     accepted = read_accept(accept)
-    folder = open_folder(certify, dataset, trainer, include_data, is_local=local is not False)
+    folder = open_folder(certify, dataset, trainer, include_data, UNPAID if local is False else "")
     processor = None
     if has_trainer:
         model, data, processor = split_trainer(model, data)
@@ -124,14 +122,17 @@ def evaluate(  # noqa: PLR0913 - what to evaluate, and how to pay for it
             config = describe(model, training=None if has_trainer else stand_in.columns)
         evaluation: Evaluation = stand_in.evaluate([config])[0]
         return evaluation
-    if device := read_device(local):
-        validate_local(request)
-        with exposing_scales(model):
-            config = describe_local(model, describe, has_trainer)
-            require_intended(config, trainer, accepted)
-            return run_local_evaluations(device, [config], request, folder)[0]
-    with exposing_scales(model), _connected(account) as (secret_key, client):
-        payment = Payment(secret_key, client, limit, confirm)
-        config = describe_requested(payment, model, describe, request, has_trainer)
-        validate = partial(require_intended, config, trainer, accepted)
-        return run_evaluations(payment, [config], request, folder, name, validate)[0]
+    device = read_device(local)
+    with exposing_scales(model), ExitStack() as contexts:
+        evaluator: Evaluator
+        if device:
+            validate_local(request)
+            contexts.enter_context(pruning_afterwards())
+            evaluator = LocalEvaluator(device, request.checkpoint_interval, bool(request.readers))
+            client, evaluated = None, model
+        else:
+            secret_key, client = contexts.enter_context(connected(account))
+            evaluator = NetworkEvaluator(Payment(secret_key, client, limit, confirm), request, name)
+            evaluated = with_requested_weights(client, model, request)
+        config = describe(evaluated, training=None if has_trainer else find_training_columns(client, model, request))
+        return run_evaluations(evaluator, [config], folder, partial(require_intended, config, trainer, accepted))[0]

@@ -1,31 +1,24 @@
 """`solvent.train`: train a model in one call, which a seeded script can repeat without paying twice.
 
-This module checks the arguments and connects. `solvent.ml.train.stages` shows what happens then.
+This module checks the arguments and chooses the backend. `solvent.ml.train.stages` shows what happens then.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
-from functools import partial, wraps
-from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import wraps
+from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 
-from solvent.client import Client
 from solvent.connection.interception import TrainArguments, get_stand_in
-from solvent.errors import ClientError, NodeUnreachable
+from solvent.ml.api.backends import UNPAID, read_device, training_locally, training_on_network
+from solvent.ml.api.decorators import NOT_REFUSALS, Arguments, Result, never_silent, without_traceback
 from solvent.ml.backend.acceptance import read_accept
-from solvent.ml.capture.host.user_code import find_users_error
-from solvent.ml.progress import breaking_silence
 from solvent.ml.submitter.account import Submitter
-from solvent.ml.submitter.engine.cache_limit import holding_weights
-from solvent.ml.submitter.engine.publication import require_consent_unless_resumable, with_consent
-from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, RunBusy
+from solvent.ml.submitter.engine.publication import with_consent
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
-from solvent.ml.submitter.run import connect
 from solvent.ml.torch_version import warn_if_torch_is_untested
-from solvent.ml.turns import taking_turn
-from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
     import torch
@@ -33,10 +26,6 @@ if TYPE_CHECKING:
     from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
 
 
-Arguments = ParamSpec("Arguments")
-Result = TypeVar("Result")
-NOT_REFUSALS = (BudgetExceeded, NoResult, ChainRefused, RunBusy, ClientError)
-"""The errors that come from the price or the network, whatever trainer and libraries the script uses."""
 ONE_MODEL = (
     "solvent.train takes one model and one optimizer: make the models layers of one nn.Module whose forward() calls "
     "them, and give the optimizer a parameter group for each. For several optimizers, as in a GAN, write a task file "
@@ -59,34 +48,6 @@ class Variables(TypedDict, total=False):
     quick_gelu: bool
     matmul: str
     reinitialize: bool
-
-
-def without_traceback(function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
-    """Re-raise Solvent's own errors without their traceback through Solvent and PyTorch.
-
-    Only an error of the user's code stays as their cause.
-    """
-
-    @wraps(function)
-    def call(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
-        try:
-            return function(*args, **kwargs)
-        except (SolventError, KeyboardInterrupt) as error:
-            cause = None if isinstance(error, NOT_REFUSALS) else find_users_error(error)
-            raise error.with_traceback(None) from cause
-
-    return call
-
-
-def never_silent(function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
-    """Run a call in its turn, within `breaking_silence`. As decorators, those would pass for the caller in warnings."""
-
-    @wraps(function)
-    def call(*args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
-        with taking_turn(), breaking_silence():
-            return function(*args, **kwargs)
-
-    return call
 
 
 def _supporting_libraries(function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
@@ -208,13 +169,10 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
     # These import PyTorch, which must come after the check of its version.
+    from solvent.ml.backend.folders.certified_folder import CertifiedFolder
     from solvent.ml.capture.frontends.accelerated import unwrap_prepared, validate_one_process
     from solvent.ml.capture.frontends.processes import explaining_processes
     from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
-    from solvent.ml.local.backend import LocalCall, calling_locally
-    from solvent.ml.local.terms import read_device, validate_local
-    from solvent.ml.submitter.train_call.call import Payer, TrainingCall
-    from solvent.ml.submitter.train_call.paid_result import CertifiedFolder
     from solvent.ml.train.stages import build_adapter, run_stages
 
     limit = None if budget is None else parse_solv(budget, "budget")
@@ -228,21 +186,27 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     if stand_in := get_stand_in():
         return stand_in.train(arguments)
     library_trainer = None if loop is None else model
-    certified = CertifiedFolder.of(certify, library_trainer, include_data, is_local=local is not False)
+    certified = CertifiedFolder.of(certify, library_trainer, include_data, UNPAID if local is False else "")
 
     trained_model = model if loop is None else loop.model
-    with exposing_scales(trained_model), ExitStack() as contexts:
-        contexts.enter_context(explaining_processes(model, data, batch_size, is_plain=loop is None))
-        create_call: Callable[..., TrainingCall | LocalCall]
+    call = {
+        "model": trained_model,
+        "advances": advance or loop is not None,
+        "is_trainer": loop is not None,
+        "own_seed": None if loop is None else loop.own_seed,
+        "requested_seed": request.seed,
+        "requested_start": request.start,
+        "is_private": bool(request.readers),
+        "certified": certified,
+        "accepted": accepted,
+    }
+    with exposing_scales(trained_model), explaining_processes(model, data, batch_size, is_plain=loop is None):
         if device := read_device(local):
-            validate_local(request)
-            create_call = contexts.enter_context(calling_locally(trained_model, device))
+            opening = training_locally(device, request, **call)
         else:
-            secret_key, client = contexts.enter_context(_connected(account))
-            require_consent_unless_resumable(client, request)
-            payer = Payer(secret_key, client, request, limit, name)
-            create_call = partial(TrainingCall, payer=payer, folder=contexts.enter_context(holding_weights()))
-        return run_stages(build_adapter(arguments, metrics, certified, partial(create_call, accepted=accepted)))
+            opening = training_on_network(account, request, limit, name, **call)
+        with opening as backend:
+            return run_stages(build_adapter(backend, arguments, metrics))
 
 
 def _read_arguments(
@@ -286,17 +250,3 @@ def _validate_plain_call(model: Any, optimizer: Any, data: Any, unknown_keywords
             "solvent.train takes (model, loss or None, optimizer, data), a Trainer, or a LightningModule with its "
             f"loader; it got a {type(model).__name__}{missing}"
         )
-
-
-@contextmanager
-def _connected(account: Submitter | str | None) -> Iterator[tuple[bytes, Client]]:
-    """Yield the payer's secret key and a client. Raises `NodeUnreachable` or `InvalidRequest`."""
-    if isinstance(account, Submitter):  # its client is the user's, and stays open
-        yield account.seed, account.client
-        return
-    try:
-        secret_key, client = connect(account, None)
-    except NodeUnreachable as error:
-        raise type(error)(f"{error}. With local=True, this machine does the work, and needs no node") from None
-    with client:
-        yield secret_key, client

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from solvent.certificates import Verified
+from solvent.ml.backend.trained_state import SCORED
 from solvent.ml.certificates.folder_tensors import map_model, map_published
 from solvent.ml.certificates.start_comparison import lacks_halves
 from solvent.ml.progress import stage
 from solvent.ml.submitter.inputs.equivalence import initialise
-from solvent.ml.submitter.tasks.results import SCORED
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.tensors import Tensors, layout_of

@@ -13,6 +13,7 @@ from solvent.certificates.findings import list_partly_traced
 from solvent.certificates.objections import OTHER_TRAINING
 from solvent.certificates.records import SettledTask
 from solvent.certificates.steps import accumulates, read_ends, show_micro_batches, show_steps
+from solvent.ml.backend.objects.seeds import CHOSEN_SEEDS
 from solvent.ml.certificates.differences import (
     COMPILED_FOLDER,
     NO_EXCUSES,
@@ -46,7 +47,6 @@ from solvent.ml.certificates.start_comparison import (
     compare_uploaded,
 )
 from solvent.ml.certificates.task_compilation import RESIZED
-from solvent.ml.submitter.train_call.reuse.seeds import CHOSEN_SEEDS
 from solvent.ml.training.bundle import MAY_STOP_FILE, Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors

@@ -19,12 +19,12 @@ from solvent.certificates.weights import read_model_leaves
 from solvent.formats.four_bit import BY_SCALES_NAME, find_codes
 from solvent.formats.half_precision import split_name
 from solvent.formats.model_format import ADAPTER_FILE, MODEL_CONFIG
+from solvent.ml.backend.trained_state import MODEL, TrainedState
 from solvent.ml.capture.evaluation.programs import list_tensors
 from solvent.ml.capture.init.lazy_weights import SUFFIXES
 from solvent.ml.capture.model_folder.saving import ADAPTER_PREFIX
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.certificates.folder_tensors import map_model
-from solvent.ml.submitter.tasks.results import MODEL, Trained
 from solvent.runtime.errors import SolventError
 
 HEADS = ("classifier.weight", "classifier.out_proj.weight", "score.weight")
@@ -84,7 +84,7 @@ def find_dtype(verified: Verified) -> torch.dtype:
 def _undo_rounding(verified: Verified, model: nn.Module) -> None:
     """Give a half-precision model the folder's tensors of another dtype unrounded, such as a trained head."""
     loaded = list_tensors(model)
-    for name, stored in Trained(verified.certified.last.id, map_model(verified), None).model().items():
+    for name, stored in TrainedState(verified.certified.last.id, map_model(verified), None).model().items():
         components = name.split(".")
         endings = (".".join(components[start:]) for start in range(len(components)))  # the folder leaves out a wrapper
         tensor = next((loaded[ending] for ending in endings if ending in loaded), None)
@@ -161,7 +161,7 @@ def with_certified_weights(verified: Verified, model: nn.Module) -> nn.Module:
     """Return a float32 copy of a task file's model with the folder's weights. Raises `CannotLoad`."""
     loaded: nn.Module = copy.deepcopy(unwrap(model)).float()
     targets = list_tensors(loaded)
-    certified = Trained(verified.certified.last.id, map_model(verified), None).model()
+    certified = TrainedState(verified.certified.last.id, map_model(verified), None).model()
     omitted = {
         split_name(name, leaf.dtype, leaf.shape)[0].removeprefix(MODEL)
         for name, leaf in verified.weights.omitted.items()

@@ -14,7 +14,6 @@ from solvent.ml.certificates.differences import (
 )
 from solvent.ml.certificates.parts import cut_inputs_of, list_steps
 from solvent.ml.certificates.program_costs import is_comparable
-from solvent.ml.submitter.inputs.cut_parts import read_inputs
 from solvent.ml.submitter.inputs.equivalence import (
     Verdict,
     compare_programs,
@@ -23,6 +22,7 @@ from solvent.ml.submitter.inputs.equivalence import (
     uses_randomness,
 )
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.local import read_inputs
 from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import RECORDED, WEIGHT, choose_order

@@ -9,11 +9,11 @@ from functools import partial
 from pathlib import Path
 
 from solvent.certificates.records import Certified, SettledTask, hash_program
+from solvent.ml.backend.inputs.start_state import with_init
 from solvent.ml.certificates.formats import is_same_init
 from solvent.ml.certificates.program_costs import SMALL_STEPS
 from solvent.ml.certificates.scalar_draws import read_scalars, with_scalars
 from solvent.ml.submitter.errors import CaptureFailed, InvalidRequest
-from solvent.ml.submitter.inputs.start_state import with_init
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import Layout

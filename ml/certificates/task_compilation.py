@@ -13,6 +13,8 @@ from solvent.certificates.evidence import NotChecked, quote, require
 from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.statement import SCALARS_FILE
 from solvent.formats.half_precision import find_halves
+from solvent.ml.backend.inputs.kept_bundles import copy_bundle
+from solvent.ml.backend.inputs.start_state import with_init
 from solvent.ml.certificates.differences import (
     TASK_FILE,
     Comparison,
@@ -27,8 +29,7 @@ from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
 from solvent.ml.certificates.start_comparison import as_submitted, compare_start, has_reinitialized, lacks_halves
 from solvent.ml.submitter.errors import CaptureFailed
-from solvent.ml.submitter.inputs.start_state import with_init
-from solvent.ml.submitter.tasks.task_files import capture, copy_bundle, open_task
+from solvent.ml.submitter.tasks.task_files import capture, open_task
 from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.ml.training.precision.half_programs import Formats
 from solvent.ml.training.tensors import layout_of

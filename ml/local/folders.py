@@ -8,12 +8,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from solvent.certificates.evidence import LocalEvidence, LocalTask
-from solvent.certificates.texts import Text
 from solvent.certificates.validation import verify_tasks
-from solvent.ml.backend.folders.folder_inputs import Warn, add_score_inputs, add_training_inputs
+from solvent.ml.backend.folders.folder_inputs import Warn, add_training_inputs
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.saved_models.evaluations import write_score
-from solvent.ml.training.saved_models.folder_update import EarlierResult, validate_destination
+from solvent.ml.training.saved_models.folder_update import validate_destination
 from solvent.ml.training.saved_models.model_folder import FinishedTask, write_finished
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import choose_order
@@ -80,57 +78,35 @@ def write_local_folder(
     warn: Warn = warn_user,
     final_loss: float | None = None,
 ) -> int:
-    """Do as `results.write_folder` for tasks that ran without a chain. Raises `SolventError`.
+    """Write the certified folder of tasks that ran without a chain, and count its tensors. Raises `SolventError`.
 
     :param lineage: the tasks, the oldest first. Each continues the one before it, and the last ended in ``state``.
     """
-    tensor_count = _write_model(lineage, state, folder, include_data, discards_earlier, warn, final_loss)
+    tensor_count = write_local_model(lineage, state, folder, include_data, discards_earlier, warn, final_loss)
     add_training_inputs(folder, state, {task.id: bundle for task, bundle in lineage}, include_data, warn)
     return tensor_count
 
 
-def add_local_score(  # noqa: PLR0913 - an evaluation, and where it goes
-    lineage: Sequence[LocalResult],
-    state: Tensors,
-    scorer: str,
-    results: bytes,
-    dataset: str,
-    folder: Path,
-    include_data: bool = False,
-    warn: Warn = warn_user,
-    drafts: Sequence[Text] = (),
-) -> None:
-    """Add a local evaluation that ended in ``state`` to a folder of either kind. A new folder gets the model too.
-
-    The other arguments are those of `add_evaluation`. Raises `SolventError`.
-
-    :param lineage: any tasks that trained the weights, the oldest first, and then the evaluation.
-    """
-    result = lineage[-1]
-    if EarlierResult.read(folder) is None:
-        _write_model(lineage, state, folder, include_data, False, warn, None)
-    write_score(_build_evidence(lineage), scorer, results, dataset, folder, warn, drafts)
-    add_score_inputs(folder, result.task.id, state, include_data, warn, result.bundle)
-
-
-def _write_model(
+def write_local_model(
     lineage: Sequence[LocalResult],
     state: Tensors,
     folder: Path,
     include_data: bool,
-    discards_earlier: bool,
-    warn: Warn,
-    final_loss: float | None,
+    discards_earlier: bool = False,
+    warn: Warn = warn_user,
+    final_loss: float | None = None,
 ) -> int:
+    """Do as `write_local_folder`, without the tasks' inputs."""
     validate_destination(folder)
-    evidence = _build_evidence(lineage)
+    evidence = build_evidence(lineage)
     shown_loss = final_loss if final_loss is not None and math.isfinite(final_loss) else None
     # No chain has refused an invalid task, so a reader would be the first to.
     finished = FinishedTask(evidence, verify_tasks(evidence), state, lineage[-1].bundle, shown_loss)
     return write_finished(finished, folder, None, include_data, discards_earlier, warn)
 
 
-def _build_evidence(lineage: Sequence[LocalResult]) -> LocalEvidence:
+def build_evidence(lineage: Sequence[LocalResult]) -> LocalEvidence:
+    """Return what a folder stores of some tasks, which are given with the oldest first."""
     tasks, bundles = zip(*reversed(lineage), strict=True)
     programs = (program for bundle in bundles for program in (bundle.record.train, bundle.record.init))
     return LocalEvidence(tasks, tuple(dict.fromkeys(filter(None, programs))))

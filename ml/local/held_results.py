@@ -10,10 +10,10 @@ from tempfile import mkdtemp
 
 from torch import nn
 
-from solvent.ml.backend.objects.user_objects import digest_weight_roots
+from solvent.ml.backend.inputs.cache_holds import holding_weights
+from solvent.ml.backend.objects.digests import digest_weight_roots
+from solvent.ml.backend.objects.origin import StateDigests
 from solvent.ml.local.folders import LocalResult
-from solvent.ml.submitter.engine.cache_limit import holding_weights
-from solvent.ml.submitter.train_call.model_origin import StateDigests
 from solvent.ml.training.hashing import get_root, note_root
 from solvent.ml.training.large_arrays import LARGE, find_read_only_mapping
 from solvent.ml.training.tensor_files import map_file, write_tensors

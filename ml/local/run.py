@@ -18,6 +18,7 @@ import numpy as np
 
 from solvent.certificates.evidence import LocalTask
 from solvent.machine.resources import available_memory, count_cores
+from solvent.ml.backend.inputs.intervals import cheapest_interval
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.devices import gpu_number, open_backend
 from solvent.ml.exact.executor import Executor
@@ -25,14 +26,13 @@ from solvent.ml.exact.spare_memory import compute_spare_memory
 from solvent.ml.local.folders import LocalResult, build_local_spec
 from solvent.ml.local.saved_states import SavedStates, prune_states, states_folder
 from solvent.ml.progress import Advance, stage
-from solvent.ml.submitter.engine.pay_once import derive_order_seed
-from solvent.ml.submitter.inputs.cut_parts import read_inputs
-from solvent.ml.submitter.pricing.task_terms import cheapest_interval
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.hashing import compute_state_root
+from solvent.ml.training.local import read_inputs
 from solvent.ml.training.replay import StepRunner, keep_unchanged, replay
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.updates import derive_order_seed
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.codec import replace
 from solvent.runtime.hashing import HASH_BYTES, split_hashes

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from solvent.machine.atomic_files import delete_abandoned
 from solvent.machine.directories import data_path
 from solvent.ml import training
-from solvent.ml.submitter.engine.cache_limit import read_limit
+from solvent.ml.backend.inputs.cache_holds import read_limit
 
 if TYPE_CHECKING:
     from solvent.ml.training.tensors import Tensors

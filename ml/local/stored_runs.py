@@ -5,15 +5,18 @@ They are kept beside the run's saved states, and are pruned with those.
 
 from __future__ import annotations
 
+import hashlib
+import json
 from collections.abc import Sequence
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from solvent.machine.atomic_files import write_atomically
+from solvent.ml.backend.inputs.kept_bundles import copy_bundle
 from solvent.ml.local.folders import LocalResult
 from solvent.ml.local.held_results import LATER_CALL_PREFIX, STATE_FILE, Workspace
 from solvent.ml.local.run import LocalRun
 from solvent.ml.local.saved_states import INPUTS_FOLDER
-from solvent.ml.submitter.tasks.task_files import copy_bundle
 from solvent.ml.training.bundle import Bundle, BundleRecord
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.codec import Record, decode, encode
@@ -21,6 +24,15 @@ from solvent.runtime.pallets.tasks import TaskSpec
 
 RUNS_FILE = "runs.bin"
 NOT_INPUTS = (STATE_FILE, f"{LATER_CALL_PREFIX}*", "compared")
+STOP_SUFFIX = ".json"
+
+
+@dataclass(frozen=True)
+class Stop:
+    """A state of a run that was loaded: the number of its ``updates``, and the digest of the ``optimizer``."""
+
+    updates: int
+    optimizer: str
 
 
 class _StoredRun(Record):
@@ -35,6 +47,25 @@ class _StoredRuns(Record):
     """The runs of a lineage, the oldest first. Each has its bundle in the folder with its position."""
 
     runs: tuple[_StoredRun, ...]
+
+
+def name_stop(weights: str) -> str:
+    """Return the name of the file that tells where a run had the weights with a digest."""
+    return hashlib.blake2b(weights.encode(), digest_size=16).hexdigest() + STOP_SUFFIX
+
+
+def write_stop(states: Path, weights: str, stop: Stop) -> None:
+    """Store where the run with this folder of states had some weights. Raises `OSError`."""
+    write_atomically(states / name_stop(weights), json.dumps(asdict(stop)).encode())
+
+
+def read_stop(states: Path, weights: str) -> Stop | None:
+    """Return what `write_stop` has stored; None if that is missing or damaged."""
+    try:
+        stored = json.loads((states / name_stop(weights)).read_bytes())
+        return Stop(stored["updates"], stored["optimizer"])
+    except (OSError, ValueError, TypeError, KeyError):
+        return None
 
 
 def store_run(run: LocalRun, ancestors: Sequence[LocalResult], is_private: bool) -> None:

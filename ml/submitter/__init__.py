@@ -3,9 +3,9 @@
 Errors are a `SubmitterError` or a `ClientError`. Warnings go to the loggers ``solvent.capture`` and ``solvent.run``.
 """
 
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.errors import SubmitterError
-from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.plan import Rule, Score
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.request import Request

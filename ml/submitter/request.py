@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from decimal import Decimal
 
+from solvent.ml.backend.inputs.start_state import FRESH, Start
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.start_state import FRESH, Start
 from solvent.ml.submitter.matching.market import DEFAULT_PRICE_LIMIT
 from solvent.ml.submitter.matching.min_speed import MAXIMUM_GFLOPS
 from solvent.ml.submitter.option_declarations import (

@@ -31,6 +31,8 @@ from solvent.extrinsics.arguments import require_seed
 from solvent.keys import ProxySeed, account_of, read_seed
 from solvent.machine.directories import data_path
 from solvent.ml.backend.acceptance import read_accept
+from solvent.ml.backend.inputs.kept_bundles import keep_bundle, kept_bundle
+from solvent.ml.backend.trained_state import describe_divergence
 from solvent.ml.progress import stage
 from solvent.ml.submitter.accounting.journal import (
     BEFORE_THE_RUN,
@@ -72,10 +74,10 @@ from solvent.ml.submitter.pricing.task_terms import covers_proxies, with_price_l
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
 from solvent.ml.submitter.tasks.keepers import advise_on_absence
-from solvent.ml.submitter.tasks.results import PROVEN, Trained, describe_divergence
+from solvent.ml.submitter.tasks.results import PROVEN, Trained
 from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
-from solvent.ml.submitter.tasks.task_files import is_url, keep_bundle, kept_bundle, open_compiled
+from solvent.ml.submitter.tasks.task_files import is_url, open_compiled
 from solvent.ml.training import compiler_version
 from solvent.reads.proven import expect_development_chain
 from solvent.runtime.crypto import to_ss58

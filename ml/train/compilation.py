@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import NamedTuple
 
 from torch import nn
 
 from solvent.formats.model_format import ModelFormat
+from solvent.ml.backend.call import Call
 from solvent.ml.backend.inputs.embedded_tensors import upload_embedded, upload_rows
+from solvent.ml.backend.inputs.start_state import FRESH, Start
 from solvent.ml.backend.objects.optimizer_state import digest_optimizer_state, read_optimizer_state, without_state
 from solvent.ml.backend.objects.user_objects import UserObjects, build_placeholder_init
+from solvent.ml.backend.training import Backend, CompiledTraining
 from solvent.ml.capture.optim.initial_state import ParameterState, using_optimizer_state
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.shared_memory import SHARES_MEMORY, find_shared_memory
-from solvent.ml.submitter.errors import IncompatibleStart, InvalidRequest
-from solvent.ml.submitter.inputs.start_state import FRESH, Start
-from solvent.ml.submitter.train_call.call import Call
+from solvent.ml.errors import IncompatibleStart, InvalidRequest
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.weights.start_weights import find_drawn, find_untouched
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -30,21 +30,14 @@ NOTHING_FRESH = (
 )
 
 
-class CompiledTraining(NamedTuple):
-    """A call's programs and data, the state that they ``start`` from, and the digest of the optimizer's part of it."""
-
-    bundle: Bundle
-    start: Start
-    optimizer_digest: str
-
-
-def compile_training(call: Call, objects: UserObjects) -> CompiledTraining:
+def compile_training(backend: Backend, objects: UserObjects) -> CompiledTraining:
     """Compile the training and compare it with PyTorch. It also reads the optimizer's state into ``call.carried``."""
-    compiled = _compile_for_cheapest_start(call, objects)
+    call = backend.call
+    compiled = _compile_for_cheapest_start(backend, objects)
     _require_own_memory(unwrap(call.model), compiled.bundle)
     if objects.config.reinitialize and not (call.origin.is_trained or call.continues_training):
         _require_drawn(compiled.bundle)
-    if call.request.readers:
+    if call.is_private:
         return compiled._replace(bundle=upload_embedded(compiled.bundle))
     # A task that starts from another's state can upload nothing.
     return compiled._replace(bundle=upload_rows(compiled.bundle)) if compiled.start.before is None else compiled
@@ -84,24 +77,25 @@ def _require_own_memory(model: nn.Module, bundle: Bundle) -> None:
         )
 
 
-def _compile_for_cheapest_start(call: Call, objects: UserObjects) -> CompiledTraining:
+def _compile_for_cheapest_start(backend: Backend, objects: UserObjects) -> CompiledTraining:
+    call = backend.call
     if call.advances and objects.config.mapped:
         raise InvalidRequest("`advance` cannot be combined with `mapped`: the moments would be of mapped weights")
     call.carried = read_optimizer_state(unwrap(call.model), objects.trainer.optimizer) if call.advances else {}
     optimizer_digest = digest_optimizer_state(call.carried)
-    full_state_task = call.find_task_with_state()
+    full_state_task = backend.find_base(with_optimizer=True) if call.advances else None
 
     user_init = {}
     if not call.continues_training:  # the user's `initial` must not draw trained weights again
         user_init = dict(objects.config.initial or {})
     inheriting = objects.with_initial(build_placeholder_init(unwrap(call.model)) | user_init)
     uploading = objects.with_initial(user_init or None)
-    requested_start = call.request.start
+    requested_start = call.requested_start
 
     # A task has both the weights and the optimizer state: continue it, and upload nothing.
     if full_state_task is not None:
         start = Start(continues=full_state_task, first_step=0)
-        bundle = _compile_continuation(call, inheriting, start, full_state_task)
+        bundle = _compile_continuation(backend, inheriting, start)
         if bundle is not None:
             return CompiledTraining(bundle, start, optimizer_digest)
 
@@ -111,7 +105,7 @@ def _compile_for_cheapest_start(call: Call, objects: UserObjects) -> CompiledTra
         return CompiledTraining(bundle, requested_start, optimizer_digest)
 
     # A task has the weights: take them from there.
-    if (weights_task := call.find_task_with_weights()) is not None:
+    if (weights_task := backend.find_base(with_optimizer=False)) is not None:
         start = Start(fine_tunes=weights_task) if requested_start == FRESH else requested_start
         return CompiledTraining(inheriting.compile(call.folder), start, optimizer_digest)
 
@@ -121,15 +115,16 @@ def _compile_for_cheapest_start(call: Call, objects: UserObjects) -> CompiledTra
     return CompiledTraining(uploading.compile(call.folder), requested_start, optimizer_digest)
 
 
-def _compile_continuation(call: Call, objects: UserObjects, start: Start, base_id: bytes) -> Bundle | None:
+def _compile_continuation(backend: Backend, objects: UserObjects, start: Start) -> Bundle | None:
     """Compile the training to continue a task's full state; None if that does not fit, as after unfreezing a layer."""
+    call = backend.call
     update_counts = {name: state._replace(tensors={}) for name, state in call.carried.items()}
     bundle = _compile_with_state(call, objects, update_counts)
-    if call.list_outdated_files(bundle, base_id):  # only a task with an init program can fix the current ones
-        return None
     try:
-        fitted = call.fit(bundle, start)
-        previous_program = call.read_program(base_id)
+        continuation = backend.fit_continuation(bundle, start)
+        if continuation is None:  # only a task with an init program can fix the model's current files
+            return None
+        fitted, previous_program = continuation
         if check_bytes(fitted.record.train).root != previous_program:  # the same program is not compared again
             return _compare_with_pytorch(call, objects, bundle)
     except IncompatibleStart:

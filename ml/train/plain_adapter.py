@@ -10,28 +10,21 @@ from weakref import WeakSet
 
 from torch.optim import Optimizer
 
+from solvent.ml.backend.objects.optimizer_state import advance_scheduler, without_state
 from solvent.ml.backend.objects.user_objects import UserObjects
+from solvent.ml.backend.trained_state import MODEL, TrainedState, describe_loss_rows
+from solvent.ml.backend.training import Backend, Training
+from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.frontends.accelerated import advance_epoch, keeping_epoch, unwrap_prepared
 from solvent.ml.capture.host.saved_objects import restoring_on_error
 from solvent.ml.capture.validate.mode_switches import find_changed_in_eval, with_training_weights
-from solvent.ml.local.backend import TRAINED_LOCALLY, LocalCall
-from solvent.ml.local.run import LocalRun
-from solvent.ml.submitter.errors import NothingTrained
-from solvent.ml.submitter.plan import ONLY_VARIANT
-from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.tasks.results import MODEL, Trained, describe_loss_rows
-from solvent.ml.submitter.train_call.call import Call, TrainingCall, follow_round
-from solvent.ml.submitter.train_call.confirmation import describe_cost
-from solvent.ml.submitter.train_call.training_bar import TrainingBar
+from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.train.adapter import Adapter
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.differences import Difference, Kind
-from solvent.text.terminal import print_line
-from solvent.text.user_warnings import warn_user
 
 Metrics = Mapping[str, Callable[..., Any]]
 
-UNCHANGED = "so nothing was trained or paid. Pass advance=True to train further with each call, as in a loop of epochs"
 OPTIMIZER_RESET = Difference(
     Kind.LOOP,
     "An earlier call has trained this model with this optimizer, but without advance=True, so its moments and its "
@@ -47,19 +40,20 @@ class PlainAdapter(Adapter):
 
     _bundle: Bundle
     """What this call has compiled. The run of an earlier call has that call's held-out samples and evaluation."""
-    _trained: Trained
+    _trained: TrainedState
     """The result that `run_and_load` has loaded."""
 
     def __init__(
         self,
-        call: TrainingCall | LocalCall,
+        backend: Backend,
         loss: Any,
         optimizer: Any,
         data: Any,
         settings: Mapping[str, Any],
         metrics: Metrics,
     ) -> None:
-        super().__init__(call, default_name=type(call.model).__name__)
+        call = backend.call
+        super().__init__(backend, default_name=type(call.model).__name__)
         plain_optimizer = unwrap_prepared(optimizer)
         # Accelerate's loader counts epochs. Only a loop with its optimizer is taken for one that relies on that.
         self._prepared_loader = data if plain_optimizer is not optimizer else None
@@ -76,55 +70,58 @@ class PlainAdapter(Adapter):
         return keeping_epoch(self._prepared_loader)
 
     def describe(self) -> UserObjects:
-        objects = self.call.describe(self._arguments, self._settings)
+        objects = self._read_objects()
         if not self.call.origin.is_trained or objects.trainer.optimizer not in _left_behind:
             return objects
         return replace(objects, config=replace(objects.config, refusals=[*objects.config.refusals, OPTIMIZER_RESET]))
 
+    def _read_objects(self) -> UserObjects:
+        _, _, optimizer, _ = self._arguments
+        seed = self.call.seed.value
+        if self.call.advances and isinstance(optimizer, Optimizer):
+            with without_state(optimizer):  # `compile_training` adds the state
+                return UserObjects.of(*self._arguments, seed=seed, advances=True, **self._settings)
+        return UserObjects.of(*self._arguments, seed=seed, **self._settings)
+
     def adopt(self, objects: UserObjects, bundle: Bundle) -> None:
         self._bundle = bundle
 
-    def run_and_load(self, run: Run | LocalRun, objects: UserObjects) -> Any:
-        if isinstance(run, LocalRun):
-            with run.showing_progress():
-                self._trained = Trained(run.id, run.finish().state, run.bundle)
-        else:
-            self._trained = follow_round(run, 0, _build_bar(run))
+    def run_and_load(self, training: Training, objects: UserObjects) -> Any:
+        self._trained = training.complete()
         # The weights change only now, so a call that was interrupted before starts from the same ones again.
         self.contexts.enter_context(with_training_weights(self.call.model))
-        self.call.load(self._trained, objects.trainer.optimizer, objects.config.steps)
+        training.load(self._trained, objects.trainer.optimizer, objects.config.steps)
         return self.call.model
 
-    def finish(self, run: Run | LocalRun, objects: UserObjects) -> None:
+    def finish(self, training: Training, objects: UserObjects) -> None:
         if self.call.advances:
-            self.call.advance(self._data, self._settings["scheduler"], objects.config)
-            advance_epoch(self._prepared_loader, objects.config.steps)
+            self._advance(objects.config)
         elif self._settings["scheduler"] is not None or _has_optimizer_state(self._trained):
             _left_behind.add(objects.trainer.optimizer)
-        _report_result(run, _with_bundle(self._trained, self._bundle), objects, self._metrics)
-        _report_repetition(self.call, run, self._trained)
+        scores = _describe_scores(_with_bundle(self._trained, self._bundle), objects, self._metrics)
+        training.report(objects.config.steps, scores)
+
+    def _advance(self, config: TrainingConfig) -> None:
+        """Advance the scheduler and the loader, as the user's own loop would have."""
+        advance_generators(self._data, config.arrangement.recording if config.arrangement else None)
+        if self._settings["scheduler"] is not None:
+            advance_scheduler(self._settings["scheduler"], config.steps, config.interval)
+        advance_epoch(self._prepared_loader, config.steps)
 
 
-def _has_optimizer_state(trained: Trained) -> bool:
+def _has_optimizer_state(trained: TrainedState) -> bool:
     return any(not name.startswith(MODEL) for name in trained.state)
 
 
-def _build_bar(run: Run) -> TrainingBar:
-    """Return the bar of a run's only task, which may train a part of its schedule."""
-    steps = run.builder.schedules[ONLY_VARIANT]
-    update_ends = [end - steps.start for end in run.builder.bundle.update_ends if steps.start < end <= steps.stop]
-    return TrainingBar(run.name, update_ends)
-
-
-def _with_bundle(trained: Trained, bundle: Bundle) -> Trained:
+def _with_bundle(trained: TrainedState, bundle: Bundle) -> TrainedState:
     """Return a result that is scored on another ``bundle`` of the same training."""
     # Another compiler may keep other tensors for the optimizer, and no score depends on those.
     blank = bundle.matching(trained.state).blank_state()
-    return Trained(trained.name, {**blank, **trained.state}, bundle)
+    return TrainedState(trained.name, {**blank, **trained.state}, bundle)
 
 
-def _report_result(run: Run | LocalRun, trained: Trained, objects: UserObjects, metrics: Metrics) -> None:
-    """Print what the training cost, and how the model scores on the held-out samples."""
+def _describe_scores(trained: TrainedState, objects: UserObjects, metrics: Metrics) -> str:
+    """Return the clause that says how the model scores on the held-out samples; empty without any."""
     scores = []
     # The accuracy's program reads the weights of training mode, which eval() may swap for others.
     accuracy = None if find_changed_in_eval(objects.trainer.model) else trained.accuracy()
@@ -138,20 +135,4 @@ def _report_result(run: Run | LocalRun, trained: Trained, objects: UserObjects, 
             scores.append(f"loss {trained.loss():.4g} ({describe_loss_rows(trained.bundle)})")
     for name, value in objects.measure(metrics).items():
         scores.append(f"{name} {value:.4g}")
-
-    if isinstance(run, LocalRun):
-        report = TRAINED_LOCALLY.format(updates=objects.config.steps)
-    else:
-        report = f"{run.name!r} is trained and loaded. {describe_cost(run)}"
-    if scores:
-        report += f"; on {len(objects.config.test):,} held-out samples: {', '.join(scores)}"
-    print_line(f"{report}.")
-
-
-def _report_repetition(call: Call, run: Run | LocalRun, trained: Trained) -> None:
-    """Point out ``advance`` if a call without it got a model that held its result already."""
-    if call.advances:
-        return
-    if not isinstance(run, LocalRun) and trained.name in call.origin.tasks:
-        message = f"the model already held the result of {run.name!r}, {UNCHANGED}"
-        warn_user(message, NothingTrained)
+    return f"; on {len(objects.config.test):,} held-out samples: {', '.join(scores)}" if scores else ""

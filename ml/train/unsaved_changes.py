@@ -8,23 +8,18 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 from torch import nn
 
-from solvent.client import Client
-from solvent.errors import ClientError
-from solvent.formats.model_format import ALTERED_MODEL, PLAIN, ModelFormat
+from solvent.formats.model_format import ALTERED_MODEL, ModelFormat
+from solvent.ml.backend.folders.format_changes import compare_formats
 from solvent.ml.capture.host.garbage import collecting_only_new_objects
 from solvent.ml.capture.model_folder.companions import fix_companions
 from solvent.ml.capture.model_folder.reloading import check_reloading
 from solvent.ml.capture.model_folder.saving import describe_format
-from solvent.ml.submitter.inputs.continued_format import compare_formats
-from solvent.ml.submitter.tasks.results import MODEL, fetch_format
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 
 OTHER_MODEL = (
     "Warning: The certified folder has the model as it was trained, and may give other outputs than the one that you "
@@ -62,13 +57,3 @@ def _describe_current_format(
         if model_format != tried:
             model_format, _ = check_reloading(model, processor, model_format, folder)
     return model_format
-
-
-def read_trained_format(client: Client, task_id: bytes, names: list[str]) -> ModelFormat:
-    """Return the format on chain or else, as for a private task, the one that this machine has kept."""
-    with suppress(ClientError):  # the model is trained and loaded, so the call must not fail here
-        fixed = fetch_format(client, task_id, [MODEL + name for name in names])
-        if fixed.files or fixed.companions:
-            return fixed
-    bundle = kept_bundle(task_id)
-    return bundle.model_format if bundle else PLAIN

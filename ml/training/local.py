@@ -19,12 +19,14 @@ from solvent.ml.exact.placement import place_compactly
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment
+from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensor_files import map_tensors
 from solvent.ml.training.tensors import Tensors, samples_layout
 from solvent.ml.training.updates import choose_order
 from solvent.ml.training.weights.start_weights import Weights, describe_weights
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.required_version import UPLOADED_START
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
@@ -192,3 +194,9 @@ def run_locally(
         state = Executor(init, backend=backend).run_step(state, job, 0, {}, inputs.scalars(0)).state
     state = run_segment(Executor(train, backend=backend), inputs, state, on_step)
     return compute_state_root(state), state
+
+
+def read_inputs(bundle: Bundle) -> Inputs:
+    """Return a bundle's samples, memory-mapped, and its scalars."""
+    _, inputs = local_job(bundle, check_bytes(bundle.record.train), 0)
+    return Inputs(inputs.arrays, inputs.table)

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 from solvent.formats.evaluation_format import ORDER_SEED
 from solvent.formats.step_scalars import UPDATE_ENDS
+from solvent.runtime.trees import hash_tagged
 
 WEIGHT = "update.weight"
 """The column with the factor of a step's loss and gradients."""
@@ -38,3 +39,8 @@ def find_update_ends(scalar_names: Sequence[str], scalars: bytes) -> Sequence[in
     if ENDS not in scalar_names:
         return range(1, len(table) // width + 1)
     return [step for step, ends in enumerate(table[scalar_names.index(ENDS) :: width], 1) if ends]
+
+
+def derive_order_seed(scalar_names: tuple[str, ...], seed: int, start: bytes) -> bytes:
+    """Return the seed of the sample order of a task that has this ``seed`` and the root ``start``."""
+    return choose_order(scalar_names, hash_tagged(b"solvent:order", seed.to_bytes(8) + start))

@@ -12,8 +12,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from solvent.ml.backend.trained_state import MODEL
 from solvent.ml.capture.graph.builder import Builder, Ref
-from solvent.ml.submitter.tasks.results import MODEL, Base
+from solvent.ml.submitter.tasks.results import Base
 from solvent.ml.training.tensors import Layout, Tensors, layout_of
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.pallets import proofs

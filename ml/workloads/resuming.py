@@ -9,6 +9,7 @@ from pathlib import Path
 
 from solvent.client import Client
 from solvent.keys import account_of
+from solvent.ml.backend.inputs.start_state import FRESH
 from solvent.ml.submitter.accounting.journal import (
     DEFAULT_PRICED,
     Journal,
@@ -19,7 +20,6 @@ from solvent.ml.submitter.accounting.journal import (
 )
 from solvent.ml.submitter.accounting.task_names import free_name
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.migrations import migrate_workload
 from solvent.ml.submitter.plan import NEVER, Rule
 from solvent.ml.submitter.request import Request

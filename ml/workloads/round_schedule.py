@@ -17,10 +17,10 @@ from typing import Final, Literal, TypeVar
 import numpy as np
 
 from solvent.machine.atomic_files import write_atomically
+from solvent.ml.backend.trained_state import MODEL
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.tasks.results import MODEL
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.datasets.data import data_root_of

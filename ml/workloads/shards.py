@@ -13,17 +13,17 @@ from functools import cached_property
 from pathlib import Path
 
 from solvent.client import Client
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
+from solvent.ml.backend.inputs.start_state import FRESH
 from solvent.ml.submitter.accounting.budget import estimate_fees
 from solvent.ml.submitter.engine.builder import Builder, Compile, make_builder
 from solvent.ml.submitter.engine.submission import Submission, prepare
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot
 from solvent.ml.submitter.plan import NEVER, Finished, Job, Plan, Round, Rule, Schedules
 from solvent.ml.submitter.pricing.offer import Offer, make_offer
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.tasks.results import Base, End, fetch_end
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.hashing import note_root

@@ -37,13 +37,14 @@ import solvent
 from solvent.certificates import Unconfirmed
 from solvent.downloads.url_policy import Reach
 from solvent.formats.model_format import read_format
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.capture import compiler
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.stages import write as write_stage
 from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.tasks.task_files import fetch_bundle, kept_bundle
+from solvent.ml.submitter.tasks.task_files import fetch_bundle
 from solvent.ml.train import unsaved_changes
 from solvent.ml.training.saved_models.companions import read_companions
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files

@@ -18,13 +18,13 @@ from peft import LoraConfig, get_peft_model
 
 import solvent
 from solvent.certificates.scores import name_results, name_statement
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.capture.evaluation.config import as_evaluated, describe_evaluation, split_trainer
 from solvent.ml.capture.evaluation.programs import build_step, build_task_step
 from solvent.ml.certificates.loading import CannotLoad, load_with_library
 from solvent.ml.submitter import Hosting
 from solvent.ml.submitter.errors import KnownDifference
-from solvent.ml.submitter.tasks.task_files import kept_bundle
-from solvent.ml.train import evaluation as stages
+from solvent.ml.submitter.evaluate_call import evaluator
 from solvent.runtime.pallets import tasks
 from solvent.runtime.vm.check import check_program
 from tests.finetuning import tiny
@@ -207,7 +207,7 @@ def test_workers_fetch_a_hub_model_by_reference(notebook: Notebook, tmp_path: Pa
         request = replace(notebook.terms["request"], hosting=Hosting(reach=hub.reach))
         evaluate = partial(solvent.evaluate, model, make_reviews(4), **terms_of(notebook) | {"request": request})
         with (
-            mock.patch.object(stages, "follow_evaluation", side_effect=KeyboardInterrupt),
+            mock.patch.object(evaluator, "follow_evaluation", side_effect=KeyboardInterrupt),
             pytest.raises(KeyboardInterrupt),
         ):
             evaluate()

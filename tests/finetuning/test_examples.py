@@ -19,7 +19,7 @@ from huggingface_hub import constants
 
 import solvent
 from solvent.ml.backend.folders.kept_inputs import find_start, list_bundles
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.submitter import Request
 from solvent.ml.training.saved_models.input_files import read_start_tensors
 from tests.finetuning import tiny, tiny_vision

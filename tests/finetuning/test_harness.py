@@ -25,8 +25,7 @@ from solvent.cli.verify import command as verify
 from solvent.ml import harness
 from solvent.ml.harness import SolventLM
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.evaluate_call import runs
-from solvent.ml.train import evaluation as stages
+from solvent.ml.submitter.evaluate_call import evaluator, runs
 from solvent.runtime.crypto import to_ss58
 from tests.finetuning import tiny
 from tests.finetuning.model_folders import REQUESTS, save_adapter, save_gemma
@@ -182,7 +181,7 @@ def test_the_budget_counts_the_tasks_of_an_interrupted_call(
     monkeypatch.setattr(runs, "quote_maximum", lambda _: 30 * 10**9)
     model = make_model(notebook, budget=50)
     with (
-        mock.patch.object(stages, "follow_evaluation", side_effect=KeyboardInterrupt),
+        mock.patch.object(evaluator, "follow_evaluation", side_effect=KeyboardInterrupt),
         pytest.raises(KeyboardInterrupt),
     ):
         run_tasks(model, "choice")

@@ -24,8 +24,7 @@ from solvent.cli.verify import command
 from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, list_runs
 from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.train_call.trainers import division
-from solvent.ml.train import trainer_adapter
+from solvent.ml.submitter.train_call.trainers import division, paid_parts
 from solvent.runtime.pallets import proofs, workers
 from tests.finetuning import long_loop
 from tests.finetuning.long_loop import ROWS, Classifier, build_trainer
@@ -51,13 +50,13 @@ def short_parts(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
 @contextmanager
 def before_each_part(action: Callable[[int], object]) -> Iterator[None]:
     """Act before a part is submitted. Unlike a callback, this does not change how the loop is divided."""
-    await_round = trainer_adapter.await_round
+    await_round = paid_parts.await_round
 
     def act_and_follow(run: Any, number: int, *others: Any) -> Any:
         action(number)
         return await_round(run, number, *others)
 
-    with mock.patch.object(trainer_adapter, "await_round", act_and_follow):
+    with mock.patch.object(paid_parts, "await_round", act_and_follow):
         yield
 
 

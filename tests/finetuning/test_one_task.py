@@ -20,7 +20,8 @@ from transformers import EarlyStoppingCallback, Trainer
 import solvent
 from solvent.bench.market.harness.accounts import account
 from solvent.machine.atomic_files import write_pieces
-from solvent.ml.backend.objects import user_objects
+from solvent.ml.backend import call
+from solvent.ml.backend.objects import digests
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.host import garbage
 from solvent.ml.submitter.accounting.journal import list_runs
@@ -28,7 +29,7 @@ from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.engine import collector, pay_once
 from solvent.ml.submitter.outputs import checkpoints
 from solvent.ml.submitter.tasks.results import kept_folder
-from solvent.ml.submitter.train_call import call, open_run
+from solvent.ml.submitter.train_call import open_run
 from solvent.ml.submitter.train_call.trainers import division
 from solvent.ml.training import transfers
 from solvent.ml.training.proof import fetch_manifest
@@ -127,8 +128,8 @@ def test_a_downloaded_checkpoint_is_hashed_once(
 ) -> None:
     checked = mock.Mock(wraps=checkpoints.read_hashed)
     monkeypatch.setattr(checkpoints, "read_hashed", checked)
-    hash_tensor = mock.Mock(wraps=user_objects.tensor_root)
-    monkeypatch.setattr(user_objects, "tensor_root", hash_tensor)
+    hash_tensor = mock.Mock(wraps=digests.tensor_root)
+    monkeypatch.setattr(digests, "tensor_root", hash_tensor)
     checked_again = []
 
     class Store(checkpoints.PartialCheckpointStore):

@@ -27,7 +27,7 @@ from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.accounting.task_names import find_task
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
-from solvent.ml.train import trainer_adapter
+from solvent.ml.submitter.train_call.trainers import paid_parts
 from solvent.runtime.pallets import proofs, tasks, workers
 from tests.finetuning import tiny
 from tests.finetuning.trainers_in_parts import (
@@ -165,11 +165,11 @@ def test_tensorboard_receives_the_losses_and_a_masked_batch_is_logged_as_the_tra
 
 def test_a_step_without_a_loss_gets_the_nearest(monkeypatch: pytest.MonkeyPatch) -> None:
     client: Any = None
-    monkeypatch.setattr(trainer_adapter, "fetch_losses", lambda *_: {2: 0.2, 7: 0.7})
-    assert trainer_adapter.read_losses(client, b"", [1, 4, 5, 9]) == ([0.2, 0.2, 0.7, 0.7], False)
-    assert trainer_adapter.read_losses(client, b"", [2, 7]) == ([0.2, 0.7], True)
-    monkeypatch.setattr(trainer_adapter, "fetch_losses", lambda *_: {})
-    assert math.isnan(trainer_adapter.read_losses(client, b"", [1])[0][0])
+    monkeypatch.setattr(paid_parts, "fetch_losses", lambda *_: {2: 0.2, 7: 0.7})
+    assert paid_parts.read_losses(client, b"", [1, 4, 5, 9]) == ([0.2, 0.2, 0.7, 0.7], False)
+    assert paid_parts.read_losses(client, b"", [2, 7]) == ([0.2, 0.7], True)
+    monkeypatch.setattr(paid_parts, "fetch_losses", lambda *_: {})
+    assert math.isnan(paid_parts.read_losses(client, b"", [1])[0][0])
 
 
 @pytest.mark.filterwarnings("ignore")  # Lightning's advice on loaders
@@ -177,7 +177,7 @@ def test_lightning_validates_between_parts_and_an_interrupted_call_pays_once(not
     def train_twice(trainer: Any, module: Lit, *loaders: Any, **terms: Any) -> None:
         second_fails = [([1.0, 1.0], True), ZeroDivisionError]
         with (
-            mock.patch.object(trainer_adapter, "read_losses", side_effect=second_fails),
+            mock.patch.object(paid_parts, "read_losses", side_effect=second_fails),
             pytest.raises(ZeroDivisionError),
         ):
             solvent.train(trainer, module, *loaders, **terms)

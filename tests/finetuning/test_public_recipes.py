@@ -26,7 +26,9 @@ from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.capture.validate.constant_rng import ConstantRandomNumbers, with_constant_draws
 from solvent.ml.submitter.errors import KnownDifference
-from solvent.ml.train import stages, trainer_adapter
+from solvent.ml.submitter.train_call import backend as network_backend
+from solvent.ml.submitter.train_call.trainers import paid_parts
+from solvent.ml.train import stages
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime import codec
 from solvent.runtime.errors import SolventError
@@ -224,8 +226,8 @@ def test_an_interrupt_leaves_a_trainer_and_its_experts_as_they_were(
         "dry run": (stages, "run_stages"),
         "trace": (compiler, "trace_step"),
         "comparison": (compiler, "compare_with_pytorch"),
-        "price": (stages, "open_run"),
-        "replay": (trainer_adapter, "await_round"),
+        "price": (network_backend, "open_run"),
+        "replay": (paid_parts, "await_round"),
     }[stage]
     runs_model = stage not in ("price", "replay")
     monkeypatch.setattr(owner, name, partial(interrupt_experts, getattr(owner, name)) if runs_model else interrupt)

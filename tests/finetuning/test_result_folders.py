@@ -19,10 +19,10 @@ import solvent
 from solvent.certificates import InvalidCertificate
 from solvent.certificates.verifying import hash_file
 from solvent.formats.model_format import ADAPTER_FILE, read_format
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.capture.model_folder.saving import describe_format
 from solvent.ml.certificates.held_out import score_model
 from solvent.ml.certificates.inputs import confirm_inputs
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 from tests.solvent.certificates.chains import SOLVER, VERIFIER

@@ -20,8 +20,8 @@ from sentence_transformers.sentence_transformer.losses import MultipleNegativesR
 from transformers import Trainer, TrainerCallback
 
 import solvent
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.backend.objects.optimizer_state import digest_optimizer_state
-from solvent.ml.backend.objects.user_objects import digest_weights
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.submitter.accounting.journal import list_runs
@@ -84,7 +84,9 @@ def test_a_checkpoint_with_the_digests_that_0_4_0_stored_continues_its_run_once_
 
     trainer = make(tmp_path, Reporter(interrupts=3), **THREE_AN_EPOCH)
     with monkeypatch.context() as release:
-        release.setattr(call, "digest_optimizer_roots", lambda state, _: digest_optimizer_state(state))
+        release.setattr(
+            "solvent.ml.backend.call.digest_optimizer_roots", lambda state, _: digest_optimizer_state(state)
+        )
         release.setattr(compiler_version, "CURRENT", 1)
         release.setattr(call, "remember_result", remember_as_released)
         with pytest.raises(KeyboardInterrupt):

@@ -16,7 +16,7 @@ from torch.utils.data import DataLoader
 from transformers import EarlyStoppingCallback, Trainer, TrainingArguments
 
 import solvent
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
 from tests.finetuning import tiny
 from tests.finetuning.trainers_in_parts import EVERY_TWO, Data, Lit, make

@@ -8,7 +8,7 @@ import torch
 from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.capture.frontends.trainers import stream_positions
 from solvent.ml.capture.frontends.trainers.stream_positions import count_words, find_position, skip_words
 from solvent.ml.submitter.accounting.journal import list_runs

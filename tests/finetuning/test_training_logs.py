@@ -15,7 +15,7 @@ from datasets import Dataset
 from peft import LoraConfig
 
 import solvent
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.libraries import trl_metrics

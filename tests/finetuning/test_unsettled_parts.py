@@ -19,13 +19,13 @@ import solvent
 from solvent.amounts import TOKEN
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.in_process import SUBMITTER
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.engine import interim_parts, pay_once
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.matching import market
 from solvent.ml.submitter.tasks.results import fetch_trained
-from solvent.ml.submitter.tasks.task_files import kept_bundle
-from solvent.ml.submitter.train_call.model_origin import Origin
+from solvent.ml.submitter.train_call.model_origin import find_origin
 from solvent.ml.submitter.train_call.trainers.unsettled_parts import UnsettledParts
 from solvent.ml.training import transfers
 from solvent.runtime.crypto import to_ss58
@@ -280,7 +280,7 @@ def test_refuted_weights_are_no_result_of_any_task_once_all_have_settled(noteboo
     notebook.wait_for(lambda: list_statuses(notebook) == ["settled"] * 2)
 
     trainer.model.load_state_dict(load_file(tmp_path / "refuted-checkpoint-4" / "model.safetensors"))
-    assert Origin.of(notebook.client, trainer.model).tasks == ()
+    assert find_origin(notebook.client, trainer.model).tasks == ()
     first, second = notebook.tasks
     with pytest.raises(NoResult, match=f"a proof of task {first.hex()} that is void"):
         fetch_trained(notebook.client, second, None)

@@ -27,6 +27,7 @@ from solvent.certificates.findings import OUTDATED_FORMAT, STATED_FORMAT
 from solvent.certificates.statement import CERTIFICATE_FILE
 from solvent.certificates.verifying import LOADS_DIFFERENTLY
 from solvent.formats.model_format import ALTERED_MODEL
+from solvent.ml.backend.inputs.kept_bundles import tasks_folder
 from solvent.ml.capture.stages import write as write_stage
 from solvent.ml.certificates.formats import UNALTERED_MODEL
 from solvent.ml.submitter import Start
@@ -457,7 +458,7 @@ def test_parts_that_started_from_unsettled_proofs_are_confirmed_with_their_batch
     assert document["ok"], document
     assert not any("Of the schedule's" in warning for warning in document["warnings"])
     *_, first = verify_accepting(tmp_path / "honest", site.genesis).certified.lineage
-    compiled = task_files.tasks_folder() / first.hex()
+    compiled = tasks_folder() / first.hex()
     inputs = ("--data", compiled / "data.safetensors", "--base", compiled / "start.safetensors")
     assert verify(site, tmp_path / "honest", "--replay", "all", *inputs)["ok"]
     faster = tmp_path / "faster.py"

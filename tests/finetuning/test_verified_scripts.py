@@ -116,7 +116,7 @@ def test_a_bare_model_confirms_a_trainers_score(notebook: Notebook) -> None:
 
 @pytest.mark.thorough
 def test_the_harness_gets_the_certified_answers(notebook: Notebook) -> None:
-    with mock.patch.object(harness, "_connected", return_value=nullcontext((notebook.me.seed, notebook.client))):
+    with mock.patch.object(harness, "connected", return_value=nullcontext((notebook.me.seed, notebook.client))):
         publish(notebook, HARNESS)
     document = check(notebook, HARNESS)
     assert list(list_standings(document).values()) == ["checked", "checked", "publisher", "checked", "checked"], (

@@ -11,7 +11,7 @@ import solvent
 from solvent.bench.training import architectures
 from solvent.bench.training.architectures import Architecture, Gpt
 from solvent.bench.training.exact_sides import ExactSide
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.exact.cuda.machine import CudaBackend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.kernels import CpuBackend

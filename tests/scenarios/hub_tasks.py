@@ -6,9 +6,10 @@ from dataclasses import replace
 from typing import Any
 
 from solvent.bench.market.shard_faults import REQUEST
+from solvent.ml.backend.inputs.kept_bundles import keep_bundle
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
 from solvent.ml.submitter.request import Request
-from solvent.ml.submitter.tasks.task_files import Hosting, keep_bundle
+from solvent.ml.submitter.tasks.task_files import Hosting
 from solvent.ml.training.bundle import Bundle
 from tests.scenarios.market import SUBMITTER, Market
 from tests.support.chain import secret_key_of

@@ -19,11 +19,11 @@ from torch import nn
 
 from solvent.bench.market.shard_faults import REQUEST, TurnTakingClient
 from solvent.cli.node.serving import build_base_command
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.model_folder.base_models import find_repository
 from solvent.ml.submitter.inputs import base_models
-from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.pricing import costs
 from solvent.ml.submitter.pricing.offer import make_offer

@@ -17,13 +17,14 @@ from solvent.client import Client
 from solvent.formats.state_files import PARTIAL_PREFIX
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.adversaries.solvers import SolverStrategy
+from solvent.ml.backend.inputs.kept_bundles import keep_bundle
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.privacy import packs
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
-from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.tasks.key_rotation import change_keys
 from solvent.ml.submitter.tasks.private_tasks import readable_blobs
 from solvent.ml.submitter.tasks.results import fetch_final_state
-from solvent.ml.submitter.tasks.task_files import capture, keep_bundle
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training import hashing
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints import checkpoint_writer as saving

@@ -19,9 +19,9 @@ from solvent.bench.market.shard_faults import REQUEST, TurnTakingClient
 from solvent.client import BlobFailed
 from solvent.ml.adversaries.cheats import Forger, train_segment
 from solvent.ml.adversaries.solvers import SolverStrategy
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter.accounting.budget import estimate_demand
 from solvent.ml.submitter.engine import pay_once
-from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.matching.detection_guarantee import FROZEN_CONDITION, summarize_guarantees
 from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot
 from solvent.ml.submitter.outputs.delivery import Delivery

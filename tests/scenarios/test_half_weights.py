@@ -25,8 +25,8 @@ from solvent.ml.submitter.engine.cache_limit import FROZEN_FILE
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.tasks.results import Trained, fetch_final_state, forget_end, kept_folder
+from solvent.ml.submitter.train_call import paid_training
 from solvent.ml.submitter.train_call.reuse import fingerprint
-from solvent.ml.train import plain_adapter
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.training.weights import mapped_blobs
@@ -173,7 +173,7 @@ def test_a_call_of_train_finds_the_task_that_a_release_submitted_in_float32(
         raise KeyboardInterrupt(run.submit_round())
 
     with monkeypatch.context() as release:
-        release.setattr(plain_adapter, "follow_round", stop)
+        release.setattr(paid_training, "follow_round", stop)
         release.setattr(passes_stage, "choose_halves", lambda *_: {})
         release.setattr(fingerprint, "COMPILER", ())
         with pytest.raises(KeyboardInterrupt):

@@ -22,10 +22,10 @@ from solvent.client import Client
 from solvent.formats.state_files import StoredState
 from solvent.machine import atomic_files
 from solvent.machine.atomic_files import write_pieces
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.exact import backend, selftest
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.submitter.engine.submission import prepare, submit_bundle
-from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.tasks import results
 from solvent.ml.submitter.tasks.private_tasks import resolve_allowlist
 from solvent.ml.submitter.tasks.results import Base, End, fetch_end, kept_folder, locate_end

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from solvent.ml.submitter.train_call import model_origin
-from solvent.ml.submitter.train_call.call import TrainingCall
+from solvent.ml.submitter.train_call.call import PaidCall
 from solvent.ml.submitter.train_call.reuse import named_seeds
 
 
@@ -22,7 +22,7 @@ def restart_process() -> None:
 @contextmanager
 def crashing_before_load(earlier_loads: int = 0) -> Iterator[None]:
     """End the block, and its process, when a task is paid and not yet loaded. So many other tasks are loaded first."""
-    load = TrainingCall.load
+    load = PaidCall.load
     allowed = iter(range(earlier_loads))
 
     def load_or_crash(*arguments: Any) -> None:
@@ -31,7 +31,7 @@ def crashing_before_load(earlier_loads: int = 0) -> Iterator[None]:
         load(*arguments)
 
     with pytest.MonkeyPatch.context() as patches:
-        patches.setattr(TrainingCall, "load", load_or_crash)
+        patches.setattr(PaidCall, "load", load_or_crash)
         with pytest.raises((KeyboardInterrupt, SystemExit)):  # Lightning exits on an interrupt
             yield
     restart_process()

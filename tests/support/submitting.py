@@ -6,6 +6,7 @@ from typing import Any
 
 import solvent
 from solvent.keys import account_of
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.submitter import Offer, Request, Submitter, Trained
 from solvent.ml.submitter.engine.secure_model import secure_model
 from solvent.ml.submitter.request import DEFAULT_REQUEST
@@ -13,7 +14,6 @@ from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch
 from solvent.ml.submitter.tasks.results import fetch_trained
 from solvent.ml.submitter.tasks.snapshots import find_tasks, follow
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 
 
 def submit_task(me: Submitter, source: Any, request: Request = DEFAULT_REQUEST, budget: float | str = 50) -> Run:

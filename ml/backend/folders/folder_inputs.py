@@ -20,8 +20,8 @@ from solvent.certificates.standings import resumes_origin
 from solvent.certificates.weights import Leaf, find_certified_format, name_model
 from solvent.machine.sizes import format_size, measure_size
 from solvent.ml.backend.folders.kept_inputs import KeptStart, find_samples, find_scalars, find_start, list_bundles
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.progress import stage
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.saved_models.evaluations import read_certified, read_leaves

@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from solvent.certificates.weights import Leaf
 from solvent.formats.half_precision import split_name
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.progress import stage
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.bundle import START_FILE, Bundle, hash_weights
 from solvent.ml.training.checkpoints.partial_checkpoints import split_listing
 from solvent.ml.training.datasets.data import data_root_of

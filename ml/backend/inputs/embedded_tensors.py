@@ -15,10 +15,10 @@ import numpy as np
 from solvent.formats.half_precision import find_halves
 from solvent.formats.model_format import read_format, with_format
 from solvent.machine.atomic_files import write_atomically
+from solvent.ml.backend.inputs.start_state import with_init
 from solvent.ml.capture.init.warm_start import inherit
+from solvent.ml.errors import InvalidRequest
 from solvent.ml.exact.executor import Executor
-from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.start_state import with_init
 from solvent.ml.training.bundle import RECORD_FILE, START_FILE, Bundle
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.precision.four_bit_levels import LEVELS

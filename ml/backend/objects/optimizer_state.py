@@ -15,7 +15,8 @@ from torch import Tensor, nn
 from torch.optim import Adagrad, Optimizer
 from torch.optim.lr_scheduler import LRScheduler
 
-from solvent.ml.backend.objects.user_objects import find_root
+from solvent.ml.backend.objects.digests import find_root
+from solvent.ml.backend.trained_state import MODEL, TrainedState
 from solvent.ml.capture.host.tensor_copies import copy_to_tensor
 from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.optim.kinds import STATE_PREFIXES, LibraryKind, find_kind
@@ -23,7 +24,6 @@ from solvent.ml.capture.optim.schedules import Interval
 from solvent.ml.capture.optim.step_counts import ETA, STEP
 from solvent.ml.capture.user_step.eager import KEPT, set_step_counts
 from solvent.ml.capture.user_step.operation_digest import bytes_of
-from solvent.ml.submitter.tasks.results import MODEL, Trained
 from solvent.ml.training.hashing import get_root
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -86,7 +86,7 @@ def without_state(optimizer: Optimizer) -> Iterator[None]:
 def load_optimizer(
     optimizer: Optimizer,
     model: nn.Module,
-    trained: Trained,
+    trained: TrainedState,
     optimizer_state: Mapping[str, ParameterState],
     updates: int,
 ) -> dict[int, bytes]:

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import hashlib
 import math
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
@@ -23,23 +21,19 @@ from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.float32_models import as_float32
 from solvent.ml.capture.user_step.modes import keeping_modes
 from solvent.ml.capture.user_step.objective import TARGETS, Objective, find_logits, find_objective
-from solvent.ml.capture.user_step.operation_digest import bytes_of
 from solvent.ml.capture.user_step.wrappers import FoundWrappers, disabling_wrappers, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
+from solvent.ml.errors import InvalidRequest, TrainingDiffers
 from solvent.ml.progress import stage
-from solvent.ml.submitter.errors import InvalidRequest, TrainingDiffers
 from solvent.ml.training.agreement import describe_training
 from solvent.ml.training.bundle import Bundle, BundleRecord
 from solvent.ml.training.datasets.data import Dataset
-from solvent.runtime.commitments import tensor_root
 from solvent.text.terminal import print_line
 from solvent.text.user_warnings import warn_user
 
 METRICS_BATCH_SIZE = 250
 """The batch size with which metrics are evaluated."""
 NO_TARGET = "`metrics` were not evaluated, because the held-out samples have no target: name that field `labels`"
-ROOTS_PREFIX = "roots:"
-"""How a result of `digest_weight_roots` begins, which tells it from one of `digest_weights`."""
 
 
 @dataclass(frozen=True)
@@ -185,35 +179,6 @@ def _find_target(objective: Objective, data: Dataset) -> str | None:
 def warn_of_difference(message: str) -> None:
     """Issue `TrainingDiffers` at the user's line."""
     warn_user(message, TrainingDiffers)
-
-
-def digest_weights(model: nn.Module) -> str:
-    """Return a digest of the bytes of a model's weights and buffers. It is stored, so it must never change.
-
-    It identifies the start of a loop's later call.
-    """
-    return _digest_tensors(model, bytes_of)
-
-
-def digest_weight_roots(model: nn.Module, known: Mapping[int, bytes] | None = None) -> str:
-    """Return a digest of the roots of a model's weights and buffers. It is stored, so it must never change.
-
-    :param known: the roots that need not be computed, by the identity of their tensors.
-    """
-    return ROOTS_PREFIX + _digest_tensors(model, partial(find_root, known or {}))
-
-
-def find_root(known: Mapping[int, bytes], tensor: Tensor) -> bytes:
-    """Return the Merkle root of a tensor's bytes. It is computed unless it is ``known`` by the tensor's identity."""
-    return known.get(id(tensor)) or tensor_root(bytes_of(tensor))
-
-
-def _digest_tensors(model: nn.Module, read: Callable[[Tensor], bytes | memoryview]) -> str:
-    digest = hashlib.blake2b(digest_size=32)
-    for name, tensor in sorted((*model.named_parameters(), *model.named_buffers())):
-        digest.update(f"{name} {tuple(tensor.shape)} {tensor.dtype}".encode())
-        digest.update(read(tensor))
-    return digest.hexdigest()
 
 
 def build_placeholder_init(model: nn.Module) -> dict[str, tuple[float, float]]:

@@ -12,6 +12,7 @@ import torch
 from torch import nn
 
 from solvent.connection.interception import TrainArguments
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.backend.objects.optimizer_state import (
     advance_scheduler,
     digest_optimizer_state,
@@ -19,7 +20,9 @@ from solvent.ml.backend.objects.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
-from solvent.ml.backend.objects.user_objects import UserObjects, build_placeholder_init, digest_weights
+from solvent.ml.backend.objects.seeds import FIRST_CALL, TASK_SEEDS, RecordingSeed, derive_script_seed, find_user_seed
+from solvent.ml.backend.objects.user_objects import UserObjects, build_placeholder_init
+from solvent.ml.backend.trained_state import TrainedState
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.evaluation.config import is_trainer
 from solvent.ml.capture.evaluation.programs import list_tensors
@@ -29,10 +32,6 @@ from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.mode_switches import with_training_weights
 from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import advance_generators
-from solvent.ml.submitter.tasks.results import Trained
-from solvent.ml.submitter.train_call.model_origin import RecordingSeed
-from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL
-from solvent.ml.submitter.train_call.reuse.seeds import TASK_SEEDS, derive_script_seed, find_user_seed
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.weights.start_weights import describe_weights
@@ -58,12 +57,10 @@ class ScriptCall:
         loop = arguments.loop
         self.advances = arguments.advance or loop is not None
         trains_further = self.advances and is_trained
-        self._user_seed = find_user_seed(arguments.request, loop.own_seed if loop else None)
+        self._user_seed = find_user_seed(arguments.request.seed, loop.own_seed if loop else None)
         self.is_seeded = self._user_seed is not None
-        # Without a seed, `RecordingSeed` would take that of one of the reader's own runs.
-        first_seed = torch.initial_seed() if self._user_seed is None else self._user_seed
         start_weights = digest_weights(self.model) if trains_further else FIRST_CALL
-        seed = RecordingSeed.choose(self.model, start_weights, None, first_seed)
+        seed = RecordingSeed.choose(self.model, start_weights, self._user_seed)
         self._objects = self._describe(seed.following(loop) if loop and follows_stream else seed)
         self._optimizer = self._objects.trainer.optimizer
         self.carried = read_optimizer_state(unwrap(self.model), self._optimizer) if self.advances else {}
@@ -134,7 +131,7 @@ class ScriptCall:
 
     def load_state(self, bundle: Bundle, state: Tensors, updates: int) -> None:
         """Give the model, and the optimizer of a call that advances, the state after so many ``updates``."""
-        trained = Trained(b"", state, bundle)
+        trained = TrainedState(b"", state, bundle)
         trained.load_into(unwrap(self.model))
         if self.advances:
             load_optimizer(self._optimizer, unwrap(self.model), trained, self.carried, updates)
@@ -143,7 +140,7 @@ class ScriptCall:
         """Give the model some tensors of a state, unless it lacks one. Return whether it has them now."""
         model = unwrap(self.model)
         targets = list_tensors(model)
-        sources = Trained(b"", tensors, None).model()
+        sources = TrainedState(b"", tensors, None).model()
         if any(name not in targets or targets[name].shape != source.shape for name, source in sources.items()):
             return False
         with torch.no_grad(), with_training_weights(model):

@@ -16,7 +16,7 @@ from solvent.certificates.evidence import count
 from solvent.certificates.findings import Findings
 from solvent.certificates.standings import has_training
 from solvent.connection.interception import StandIn, TrainArguments
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.backend.scores import Evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig, is_trainer
 from solvent.ml.capture.evaluation.task_files import EvaluationFile, from_built

@@ -15,7 +15,7 @@ from solvent.certificates.claims import are_files_confirmed
 from solvent.certificates.score_findings import advise_skipping, name_score
 from solvent.certificates.scores import Score
 from solvent.formats.evaluation_format import ORDER_SEED
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.backend.scores import Evaluation, read_evaluation
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
 from solvent.ml.capture.evaluation.config import EvaluationConfig

@@ -21,7 +21,7 @@ from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.standings import has_training
 from solvent.connection.interception import TrainArguments
 from solvent.formats.half_precision import find_halves
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.certificates.differences import SCRIPT, Comparison, find_environment
 from solvent.ml.certificates.folder_tensors import map_model
 from solvent.ml.certificates.inputs import compare_training, object_to_seed, read_base
@@ -32,15 +32,14 @@ from solvent.ml.certificates.scripts.call import ScriptCall, get_model
 from solvent.ml.certificates.start_comparison import as_submitted, drew_by_default, has_reinitialized
 from solvent.ml.local.run import LocalRun
 from solvent.ml.progress import stage
-from solvent.ml.submitter.engine.pay_once import derive_order_seed
-from solvent.ml.submitter.inputs.cut_parts import read_inputs
 from solvent.ml.submitter.inputs.equivalence import uses_randomness
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
-from solvent.ml.training.local import OPERATIONS_PER_SECOND
+from solvent.ml.training.local import OPERATIONS_PER_SECOND, read_inputs
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.replay import StepRunner, replay
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.updates import derive_order_seed
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import segment_count, segment_job

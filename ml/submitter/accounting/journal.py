@@ -18,9 +18,9 @@ import msgspec
 
 from solvent.machine.directories import data_path
 from solvent.machine.file_locks import lock_file
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter import migrations
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, NewerFormat, RunBusy
-from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.plan import Plan, Round
 from solvent.ml.submitter.request import DefaultPricedRequest, Request
 from solvent.ml.submitter.tasks.task_files import Hosting

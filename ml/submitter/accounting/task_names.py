@@ -16,10 +16,10 @@ from solvent.client import Client
 from solvent.errors import ClientError, UnknownTask
 from solvent.machine.directories import data_path
 from solvent.machine.file_locks import lock_file
+from solvent.ml.backend.inputs.kept_bundles import tasks_folder
 from solvent.ml.submitter import migrations
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.reads.proven import require_proven
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name

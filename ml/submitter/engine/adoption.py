@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter.accounting.journal import Entry, EntryState, Journal, describe_request
 from solvent.ml.submitter.engine.builder import Builder
-from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Job
 from solvent.ml.submitter.pricing.costs import price
 from solvent.runtime.pallets import system

@@ -11,12 +11,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
+from solvent.ml.backend.inputs.start_state import Start, with_init
 from solvent.ml.submitter.accounting.budget import estimate_fees
 from solvent.ml.submitter.engine.quote import Price, Quote
 from solvent.ml.submitter.engine.submission import Submission, prepare
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.inputs.schedule_parts import Part, choose_part, choose_steps
-from solvent.ml.submitter.inputs.start_state import Start, choose_start, with_init
+from solvent.ml.submitter.inputs.start_state import choose_start
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, read_worker_snapshot, take_worker_snapshot
 from solvent.ml.submitter.plan import (
     ONLY_JOB,

@@ -1,24 +1,25 @@
-"""The size limit of the submitter's cache of weights (`solvent.ml.training.weights.weight_cache`), and pruning it."""
+"""Pruning the cache of weights (`solvent.ml.training.weights.weight_cache`). What a paid run needs is never deleted."""
 
 from __future__ import annotations
 
 import glob
-import os
-import shutil
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.errors import ClientError
 from solvent.machine.atomic_files import write_atomically
 from solvent.machine.directories import data_path
-from solvent.machine.sizes import InvalidSize, parse_size
 from solvent.ml import training
-from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, describe_plan, locked
-from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, NoResult, RunBusy
+from solvent.ml.backend.inputs.cache_holds import (
+    HOLD_PREFIX,
+    read_limit,
+    remove_if_abandoned,
+)
+from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, describe_plan
+from solvent.ml.submitter.errors import JournalUnreadable, NoResult
 from solvent.ml.submitter.plan import Single
 from solvent.ml.submitter.tasks.results import kept_folder
 from solvent.runtime.errors import SolventError
@@ -28,14 +29,8 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
-LIMIT_VARIABLE = "SOLVENT_CACHE_GIB"
-DEFAULT_GIB = 20
 STARTING_SECONDS = 24 * 3600
 """How long a run without a journal may still be waiting for its user's confirmation."""
-HOLD_PREFIX = "call-"
-"""The name prefix of the folders that `holding_weights` makes among the runs."""
-TEMPORARY_PREFIX = "solvent-"
-"""The name prefix of the temporary folder to which such a folder links."""
 FROZEN_FILE = "frozen-weights.txt"
 """The file in a result's folder that lists the cached tensors without which its model is incomplete."""
 
@@ -46,17 +41,6 @@ class CachedTensor(NamedTuple):
     path: Path
     size: int
     is_needed: bool
-
-
-def read_limit() -> int:
-    """Return the cache's size limit in bytes. Raises `InvalidRequest`."""
-    text = os.environ.get(LIMIT_VARIABLE) or str(DEFAULT_GIB)
-    try:
-        return parse_size(text, default_unit=2**30)
-    except InvalidSize:
-        raise InvalidRequest(
-            f"{LIMIT_VARIABLE} is {text!r}; it must be a number of GiB, such as {DEFAULT_GIB}, or a size such as 500MB"
-        ) from None
 
 
 def list_weights() -> list[CachedTensor]:
@@ -84,23 +68,11 @@ def prune_weights(limit: int) -> int:
 
 
 @contextmanager
-def holding_weights() -> Iterator[Path]:
-    """Yield a temporary folder for a compiled task. During this block, the weights that it lists count as needed.
-
-    Creating a run prunes the cache. A refused call may have created none, so a refusal prunes it too.
-    """
+def pruning_on_refusal() -> Iterator[None]:
+    """Prune the cache if this block refuses a call. Creating a run prunes it, and such a call may have created none."""
     limit = read_limit()
-    runs = data_path("runs")
-    runs.mkdir(parents=True, exist_ok=True)
-    _remove_abandoned_holds(runs)
     try:
-        with (
-            TemporaryDirectory(prefix=TEMPORARY_PREFIX) as folder,
-            TemporaryDirectory(prefix=HOLD_PREFIX, dir=runs, ignore_cleanup_errors=True) as hold,
-            locked(Path(hold), name=HOLD_PREFIX),
-        ):
-            Path(hold, "task").symlink_to(folder)  # a link, so that a kill leaves no samples among the runs
-            yield Path(folder)
+        yield
     except (NoResult, ClientError):
         raise  # the run goes on later, and a lost task then needs its weights again
     except SolventError:
@@ -140,29 +112,9 @@ def _find_needed_roots() -> set[str]:
     return roots
 
 
-def _remove_abandoned_holds(runs: Path) -> None:
-    for hold in runs.glob(f"{HOLD_PREFIX}*"):
-        with suppress(OSError):  # another process has deleted it
-            if (hold / "task").is_symlink():  # a call links its folder only once it has the lock
-                _remove_if_abandoned(hold)
-
-
-def _remove_if_abandoned(hold: Path) -> bool:
-    """Delete both folders of a `holding_weights` block whose process has ended. Return False if it still runs."""
-    try:
-        with locked(hold, name=HOLD_PREFIX):
-            temporary = (hold / "task").readlink()
-            if temporary.name.startswith(TEMPORARY_PREFIX):
-                shutil.rmtree(temporary, ignore_errors=True)
-            shutil.rmtree(hold)
-    except RunBusy:
-        return False
-    return True
-
-
 def _may_upload(run_folder: Path) -> bool:
     if run_folder.name.startswith(HOLD_PREFIX):
-        return not _remove_if_abandoned(run_folder)
+        return not remove_if_abandoned(run_folder)
     if not (run_folder / JOURNAL_FILE).exists():
         return time.time() - run_folder.stat().st_mtime < STARTING_SECONDS
     try:

@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING
 
 from solvent.client import Client
 from solvent.ml.backend.acceptance import require_accepted
+from solvent.ml.backend.inputs.cache_holds import read_limit
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter.engine.builder import Compile
-from solvent.ml.submitter.engine.cache_limit import prune_weights, read_limit
+from solvent.ml.submitter.engine.cache_limit import prune_weights
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.schedule_parts import resumes
-from solvent.ml.submitter.inputs.start_state import Start, without_configuration
+from solvent.ml.submitter.inputs.start_state import without_configuration
 from solvent.ml.submitter.pricing.offer import drop_reports_if_needed, widen_if_needed
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import log, patiently

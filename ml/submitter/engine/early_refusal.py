@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, TypeVar
 
 from solvent.client import Client
 from solvent.ml import training
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.capture.host.child_process import MAY_COMPARE
 from solvent.ml.submitter.engine.builder import Builder
 from solvent.ml.submitter.engine.quote import Quote
-from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.plan import ONLY_VARIANT, Parts, Plan, Single
 from solvent.ml.submitter.request import Request
 from solvent.runtime.errors import SolventError

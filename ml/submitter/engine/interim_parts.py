@@ -8,11 +8,11 @@ from functools import cached_property
 from pathlib import Path
 
 from solvent.client import Client
+from solvent.ml.backend.inputs.start_state import FRESH
 from solvent.ml.submitter.accounting.budget import estimate_fees, measure_submission
 from solvent.ml.submitter.engine.builder import Builder, Compile, make_builder
 from solvent.ml.submitter.engine.submission import Submission, prepare
 from solvent.ml.submitter.inputs.cut_parts import cut_part, trace_part
-from solvent.ml.submitter.inputs.start_state import FRESH
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot
 from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Finished, Job, Round, Schedules, Stops
 from solvent.ml.submitter.pricing.block_space import ENVELOPE_BYTES, Load

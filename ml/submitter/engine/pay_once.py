@@ -32,6 +32,7 @@ from typing import TYPE_CHECKING
 
 from solvent.amounts import show_amount
 from solvent.extrinsics.sending import send_all, send_and_wait
+from solvent.ml.backend.inputs.kept_bundles import keep_bundle
 from solvent.ml.submitter.accounting.journal import Entry, EntryState
 from solvent.ml.submitter.accounting.payment_record import TaskSender, clear_failed_payment, may_be_pruned
 from solvent.ml.submitter.accounting.task_names import Note, write_note
@@ -53,12 +54,10 @@ from solvent.ml.submitter.plan import Job
 from solvent.ml.submitter.pricing.offer import offer_as_is
 from solvent.ml.submitter.retry import log
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, kept_keys, resolve_allowlist
-from solvent.ml.submitter.tasks.task_files import keep_bundle
-from solvent.ml.training.updates import choose_order
+from solvent.ml.training.updates import derive_order_seed
 from solvent.runtime import codec
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import TaskSpec
-from solvent.runtime.trees import hash_tagged
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -247,11 +246,6 @@ def _send_public_name(context: RunContext, job: Job, entry: Entry) -> None:
     name = journal.public_name + context.builder.name(job, journal.current_round)
     outcome = send_and_wait(context.budget, context.secret_key, "tasks", tasks.Name(entry.task, name))
     require_accepted(outcome, f"the name of task 0x{entry.task.hex()}, which is on chain")
-
-
-def derive_order_seed(scalar_names: tuple[str, ...], seed: int, start: bytes) -> bytes:
-    """Return the seed of the sample order of a task that has this ``seed`` and the root ``start``."""
-    return choose_order(scalar_names, hash_tagged(b"solvent:order", seed.to_bytes(8) + start))
 
 
 def _with_seed(spec: TaskSpec, seed: int) -> TaskSpec:

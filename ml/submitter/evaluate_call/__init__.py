@@ -1,1 +1,1 @@
-"""The parts of `solvent.evaluate`. `stages` shows the way, `runs` pays once, and `score_folder` certifies."""
+"""The network's side of `solvent.evaluate`. Start at `evaluator`."""

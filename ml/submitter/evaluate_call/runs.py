@@ -19,6 +19,7 @@ from solvent.development import is_own_chain
 from solvent.formats.evaluation_format import TABLE_PREFIX
 from solvent.keys import account_of
 from solvent.machine.directories import data_path
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, EntryState, Journal, list_runs, locked
 from solvent.ml.submitter.engine.publication import require_consent
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
@@ -35,7 +36,6 @@ from solvent.ml.submitter.matching.detection_guarantee import summarize_guarante
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, to_solv
 from solvent.ml.submitter.run import SINGLE, Run, fit_price_limits, require_private_programs
 from solvent.ml.submitter.tasks.private_tasks import describe_readers, resolve_allowlist
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.confirmation import FULL_ASSURANCE, describe_obstacle
 from solvent.ml.submitter.train_call.reuse.question import PaidTask, build_question
 from solvent.ml.submitter.train_call.reuse.stored_tasks import is_in_series, read_live_task

@@ -12,9 +12,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from solvent.certificates.findings import show_some
-from solvent.certificates.stamps import STAMP_OF_FILE, drop_stamps
+from solvent.certificates.stamps import STAMP_OF_FILE
 from solvent.client import Client
 from solvent.formats.model_format import PLAIN, ModelFormat, with_outdated_mark
+from solvent.ml.backend.folders.format_changes import compare_formats
 from solvent.ml.capture.host.child_process import warn
 from solvent.ml.submitter.tasks.results import fetch_format
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
@@ -64,20 +65,6 @@ def list_outdated_files(client: Client, bundle: Bundle, base_id: bytes) -> list[
     return compare_formats(kept, dataclasses.replace(own, unfixed=[]))
 
 
-def compare_formats(kept: ModelFormat, own: ModelFormat) -> list[str]:
-    """Return the files in which a model's ``own`` format differs from what an earlier task has fixed."""
-    outdated = {
-        name
-        for name in kept.files.keys() & own.files.keys()
-        if _read_settings(name, kept.files[name]) != _read_settings(name, own.files[name])
-    }
-    if kept.companions and own.companions:
-        outdated.update(path for path, _ in kept.companions.items() ^ own.companions.items())
-    if kept.has_configuration:
-        outdated.update({*own.unfixed} - {*kept.unfixed})
-    return sorted(outdated)
-
-
 def _read_library_versions(model_format: ModelFormat) -> dict[str, object]:
     """Return the versions of the libraries that wrote a format's files."""
     stamps = {}
@@ -85,11 +72,3 @@ def _read_library_versions(model_format: ModelFormat) -> dict[str, object]:
         with suppress(ValueError, RecursionError, LookupError, TypeError):  # another submitter's may be malformed
             stamps[name] = json.loads(model_format.files[name])[STAMP_OF_FILE[name]]
     return stamps
-
-
-def _read_settings(name: str, text: str) -> str:
-    """Return a configuration without its version stamps. Another submitter's may be malformed."""
-    try:
-        return json.dumps(drop_stamps(name, json.loads(text)))
-    except (ValueError, RecursionError):
-        return text

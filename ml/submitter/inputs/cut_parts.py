@@ -11,14 +11,13 @@ from functools import cached_property
 from pathlib import Path
 
 from solvent.machine.atomic_files import write_atomically
+from solvent.ml.backend.inputs.kept_bundles import copy_bundle
 from solvent.ml.submitter.tasks.results import Base
-from solvent.ml.submitter.tasks.task_files import copy_bundle
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, Bundle
 from solvent.ml.training.cut_inputs import cut_inputs
 from solvent.ml.training.datasets.data import data_root_of
-from solvent.ml.training.local import local_job
+from solvent.ml.training.local import read_inputs
 from solvent.ml.training.proof import build_copy_program, state_layout
-from solvent.ml.training.replay import Inputs
 from solvent.ml.training.tensor_files import write_tensors
 from solvent.ml.training.tensors import Layout, Tensors
 from solvent.runtime import codec
@@ -53,12 +52,6 @@ class PartBundle(Bundle):
     @cached_property
     def start_roots(self) -> dict[str, bytes]:
         return dict(self.predecessor.roots) if self.predecessor else dict.fromkeys(self.start_layout, bytes(32))
-
-
-def read_inputs(bundle: Bundle) -> Inputs:
-    """Return a bundle's samples, memory-mapped, and its scalars."""
-    _, inputs = local_job(bundle, check_bytes(bundle.record.train), 0)
-    return Inputs(inputs.arrays, inputs.table)
 
 
 def cut_part(whole: Bundle, folder: Path, steps: range, predecessor: Base | None) -> PartBundle:

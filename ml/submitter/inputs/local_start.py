@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING
 
 from solvent.client import Client
 from solvent.ml import training
+from solvent.ml.backend.inputs.start_state import Start, fit_to_state
 from solvent.ml.submitter.inputs.schedule_parts import choose_part, choose_steps
-from solvent.ml.submitter.inputs.start_state import Start, choose_start, fetch_base_state, fit_to_state
+from solvent.ml.submitter.inputs.start_state import choose_start, fetch_base_state
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle

@@ -10,10 +10,11 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.capture.host.child_process import warn
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.start_state import Start, require_settled
-from solvent.ml.submitter.tasks.task_files import kept_bundle
+from solvent.ml.submitter.inputs.start_state import require_settled
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes

@@ -23,6 +23,7 @@ from solvent.client import BlobFailed, Client, Outcome
 from solvent.connection.blobs import limit_downloads
 from solvent.extrinsics.sending import Sender, describe_refusal, send, send_and_wait
 from solvent.formats.half_precision import find_halves
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.progress import transferring
 from solvent.ml.submitter.accounting.budget import price_demand
 from solvent.ml.submitter.accounting.task_names import read_note
@@ -32,7 +33,6 @@ from solvent.ml.submitter.retry import Waiting, is_transient
 from solvent.ml.submitter.tasks.placed_models import read_kept
 from solvent.ml.submitter.tasks.private_tasks import has_kept_keys, lacks_newest_key, restore_keys
 from solvent.ml.submitter.tasks.results import PROVEN, End, fetch_end, has_copy, keep_end, kept_folder, read_layout
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import pack_listing
 from solvent.ml.training.hashing import get_root, tensor_content

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import dataclasses
-import math
 import secrets
 from typing import TYPE_CHECKING, cast
 
 from solvent.client import Client
 from solvent.ml import training
+from solvent.ml.backend.inputs.intervals import (
+    DEFAULT_AUDITS,
+    cheapest_interval,
+    limit_interval,
+)
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.schedule_parts import Part, choose_part
@@ -29,14 +33,8 @@ from solvent.runtime.parameters import Parameters
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle, Terms
 
-KEPT_BYTE_OPERATIONS = 200
-"""Scalar operations that take as long as storing one byte of a checkpoint (`solvent bench protocol`)."""
-DEFAULT_AUDITS = 3
-"""The default number of segments that each verifier of a sampled audit replays."""
 DEFAULT_TOLERANT_INTERVAL = 10
 """The default steps per segment in tolerant mode, where rounding errors grow from step to step."""
-MINIMUM_EXACT_INTERVAL = 2
-"""Steps per exact segment. One step has no inner state to witness, so a verifier could pass it without a replay."""
 TRAINING_BLOCKS = 5000
 """The default training deadline, in blocks. `allow_time` extends it for a large task."""
 
@@ -98,31 +96,9 @@ def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Te
     )
 
 
-def cheapest_interval(bundle: Bundle, steps: int) -> int:
-    """Return the checkpoint interval that minimizes replay plus storage: 10 to 100 segments, none of one step."""
-    program = check_bytes(bundle.record.train)
-    state_bytes = sum(tensor_type.bytes for _, _, tensor_type in program.state)
-    # With n segments, the audits cost replay_cost / n and the checkpoints n * checkpoint_cost.
-    replay_cost = DEFAULT_AUDITS * program.gas * steps
-    checkpoint_cost = KEPT_BYTE_OPERATIONS * state_bytes
-    best_segments = math.isqrt(replay_cost // checkpoint_cost)
-    segments = min(max(best_segments, 10), 100)
-    interval = max(-(-steps // segments), MINIMUM_EXACT_INTERVAL)
-    return avoid_single_step(interval, steps)
-
-
-def avoid_single_step(interval: int, steps: int) -> int:
-    """Return the shortest checkpoint interval from ``interval`` on that leaves the last segment more than one step."""
-    while steps > interval and steps % interval == 1:
-        interval += 1
-    return interval
-
-
 def usable_interval(request: Request, default_interval: int, steps: int) -> int:
     """Return the requested checkpoint interval, or else ``default_interval``, within the limits."""
-    interval = request.checkpoint_interval or default_interval
-    minimum = MINIMUM_EXACT_INTERVAL if request.mode == tasks.EXACT else 1
-    return min(max(interval, minimum), steps)
+    return limit_interval(request.checkpoint_interval or default_interval, steps, request.mode == tasks.EXACT)
 
 
 def _choose_audit(request: Request, assurance: str, segments: int, market: MarketParameters) -> tuple[int, int]:

@@ -19,10 +19,10 @@ from solvent.extrinsics.sending import Sender
 from solvent.keys import account_of
 from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.ml import training
+from solvent.ml.backend.inputs.kept_bundles import tasks_folder
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.matching.worker_snapshot import read_overdue_leases
 from solvent.ml.submitter.tasks.group_owners import require_known_owner
-from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.proxies import get_worker_key
 from solvent.reads.proven import measure_clock, read_proven, require_named_network
 from solvent.runtime.crypto import KeyFormatError, from_ss58, to_ss58

@@ -5,8 +5,6 @@ from __future__ import annotations
 import contextlib
 import importlib.util
 import json
-import os
-import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,8 +14,11 @@ from typing import TYPE_CHECKING, Any
 from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
 from solvent.errors import FetchFailed
 from solvent.machine.atomic_files import write_atomically
-from solvent.machine.directories import data_path
 from solvent.ml import training
+from solvent.ml.backend.inputs.kept_bundles import (
+    copy_bundle,
+    tasks_folder,
+)
 from solvent.ml.backend.inputs.shared_samples import share_samples
 from solvent.ml.capture.host.child_process import may_compare, run_capture
 from solvent.ml.progress import stage
@@ -117,11 +118,6 @@ def locate(hosting: Hosting, bundle: Bundle, spec: TaskSpec) -> tuple[Location, 
     locations += [Location(spec.data_blob, url) for url in hosting.data_urls]
     locations += [Location(spec.start, url) for url in hosting.start_urls]
     return tuple(locations)
-
-
-def tasks_folder() -> Path:
-    """Return the directory of submitted bundles, which has one folder per task."""
-    return data_path("tasks")
 
 
 def capture(  # noqa: PLR0913 - one for each option of the subprocess
@@ -261,49 +257,7 @@ def open_compiled(folder: Path, *_: object) -> Bundle:
     return training.bundle.Bundle.open(folder)
 
 
-def keep_bundle(bundle: Bundle, task_id: bytes) -> Bundle:
-    """Copy a bundle to where `kept_bundle` looks for it."""
-    folder = tasks_folder() / task_id.hex()
-    if _is_own(bundle.folder):  # the task's files will be links to these
-        share_samples(bundle.folder)
-        copy_bundle(bundle, folder)
-    else:
-        copy_bundle(bundle, folder)
-        share_samples(folder)
-    return open_compiled(folder)
-
-
 def remember_delivered(task_id: bytes) -> None:
     """Store that the user has got a task's outcome, although no call of `solvent.train` has loaded its model."""
     with contextlib.suppress(OSError):  # a task from another machine has no folder
         (tasks_folder() / task_id.hex() / DELIVERED_FILE).touch()
-
-
-def kept_bundle(task_id: bytes) -> Bundle | None:
-    """Return the bundle of a task that was submitted from this machine."""
-    try:
-        return open_compiled(tasks_folder() / task_id.hex())
-    except training.tensors.ArtifactError:
-        return None
-
-
-def copy_bundle(bundle: Bundle, folder: Path, ignored: Sequence[str] = ()) -> None:
-    """Copy or link a bundle's files into a folder, except those with the ``ignored`` names."""
-    ignore = shutil.ignore_patterns(*ignored)
-    with stage("copying the task"):
-        shutil.copytree(bundle.folder, folder, ignore=ignore, copy_function=_link_or_copy, dirs_exist_ok=True)
-
-
-def _is_own(path: Path) -> bool:
-    """Return whether a path is in Solvent's data directory, where no file is written in place."""
-    return path.is_relative_to(tasks_folder().parent)
-
-
-def _link_or_copy(source: str, target: str) -> None:
-    """Hard-link uploaded weights and the files of Solvent's own folders; copy any other file."""
-    Path(target).unlink(missing_ok=True)
-    if _is_own(Path(source)) or Path(source).name == "start.safetensors":
-        with contextlib.suppress(OSError):  # the file system has no links
-            os.link(source, target)
-            return
-    shutil.copy2(source, target)

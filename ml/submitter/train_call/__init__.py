@@ -1,1 +1,1 @@
-"""The parts of `solvent.train`: from the user's objects to a run that is paid once, and back."""
+"""The network's side of `solvent.train`. Start at `backend`."""

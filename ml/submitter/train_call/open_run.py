@@ -19,8 +19,10 @@ from operator import attrgetter
 from shlex import quote
 
 from solvent.amounts import format_amount
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.submitter.accounting.budget import has_calls_in_mempool
 from solvent.ml.submitter.accounting.journal import EntryState, Journal, find_run
+from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.ml.submitter.engine.adoption import adopt_task
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.launch.cost_cap import choose_limit, fit_quote
@@ -31,12 +33,12 @@ from solvent.ml.submitter.retry import wait_until
 from solvent.ml.submitter.run import Run, require_private_programs
 from solvent.ml.submitter.tasks.private_tasks import require_public, resolve_allowlist
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
-from solvent.ml.submitter.tasks.task_files import kept_bundle
-from solvent.ml.submitter.train_call.call import Payer, TrainingCall
+from solvent.ml.submitter.train_call.call import PaidCall, Payer
 from solvent.ml.submitter.train_call.confirmation import confirm_price
 from solvent.ml.submitter.train_call.disk_space import describe_disk
 from solvent.ml.submitter.train_call.paid_result import require_certifiable
 from solvent.ml.submitter.train_call.reuse.decision import EarlierTask
+from solvent.ml.submitter.train_call.reuse.recorded_seeds import describe_seed
 from solvent.ml.submitter.train_call.reuse.reused_task import reuse_task
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.reuse.seeds import derive_task_seed
@@ -57,7 +59,7 @@ OTHER_STOPS = (
 )
 
 
-def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) -> Run:
+def open_run(call: PaidCall, requested: RequestedTraining, **extras: str) -> Run:
     """Return an earlier call's run, or start one if the price is accepted. A new run's journal keeps the ``extras``.
 
     :raises BudgetExceeded: if the price is above the call's budget, or the user declines it.
@@ -65,12 +67,13 @@ def open_run(call: TrainingCall, requested: RequestedTraining, **extras: str) ->
     """
     payer = call.payer
     if requested.objects.config.arrangement:  # a repeated call records its batches under the same seed
-        extras |= call.seed.extras
+        extras |= describe_seed(call.seed, call.own_name)
     earlier = requested.earlier_task
     call.certified.validate_owner([earlier.task_id] if earlier else [], call.origin, call.advances)
     own_tasks = _list_own_tasks(earlier)
     if own_tasks.isdisjoint(call.origin.tasks):  # otherwise the model has this very training's result
-        call.announce_continuation()
+        note = read_note(call.origin.task) if call.origin.task else None
+        call.announce_continuation(None if note is None else note.name)
     call.certified.announce_replacement(own_tasks)
 
     task: tasks.Task | None = payer.client.read(tasks.TASKS, earlier.task_id) if earlier else None

@@ -9,8 +9,9 @@ from click import Command
 from click.testing import CliRunner
 
 from solvent.client import Client
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter.engine.submission import submit_bundle
-from solvent.ml.submitter.inputs.start_state import Start, choose_start, fetch_start
+from solvent.ml.submitter.inputs.start_state import choose_start, fetch_start
 from solvent.ml.submitter.pricing.task_terms import spec_of
 from solvent.ml.submitter.request import Request
 from solvent.ml.training.bundle import Bundle

@@ -17,9 +17,10 @@ from solvent.cli.task.main import command
 from solvent.cli.task.options import in_options
 from solvent.cli.task.report import describe_part
 from solvent.client import Client
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter.errors import IncompatibleStart
 from solvent.ml.submitter.inputs.schedule_parts import choose_part
-from solvent.ml.submitter.inputs.start_state import Start, choose_start
+from solvent.ml.submitter.inputs.start_state import choose_start
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensor_files import encode_tensors

@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.task.main import command
+from solvent.ml.backend.inputs.intervals import cheapest_interval
 from solvent.ml.progress import Progress, reporting
-from solvent.ml.submitter.pricing.task_terms import cheapest_interval
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime import codec
 from solvent.runtime.pallets import tasks

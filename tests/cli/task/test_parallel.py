@@ -16,10 +16,10 @@ from solvent.bench.market.shard_faults import HONEST, REQUEST, SOURCE, VERIFIERS
 from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.ml.adversaries.solvers import SolverStrategy
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter import Submitter
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.plan import NEVER
 from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.ml.submitter.run import Run

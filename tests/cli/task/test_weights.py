@@ -14,8 +14,9 @@ from solvent.bench.market.shard_faults import TurnTakingClient
 from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.downloads.url_policy import Reach
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter.errors import IncompatibleStart
-from solvent.ml.submitter.inputs.start_state import Start, choose_start
+from solvent.ml.submitter.inputs.start_state import choose_start
 from solvent.ml.submitter.tasks.task_files import capture, fetch_bundle
 from solvent.ml.training.bundle import START_FILE, Bundle
 from solvent.runtime.commitments import EMPTY_STATE_ROOT

@@ -24,8 +24,9 @@ import solvent
 from solvent.ml.submitter import Submitter
 from solvent.ml.submitter.plan import ONLY_VARIANT, Single
 from solvent.ml.submitter.tasks.results import Trained
-from solvent.ml.submitter.train_call import budget_check
-from solvent.ml.train import plain_adapter, stages, trainer_adapter
+from solvent.ml.submitter.train_call import backend as network_backend
+from solvent.ml.submitter.train_call import budget_check, paid_training
+from solvent.ml.submitter.train_call.trainers import paid_parts
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.metric_log import select_reports
 from solvent.ml.training.compiler_version import CURRENT
@@ -101,13 +102,13 @@ def _call_train(recipe: Recipe, calls: list[Call], *arguments: Any, **options: A
         stack.enter_context(redirect_stderr(output))
         stack.enter_context(warnings.catch_warnings(action="always"))
         stack.enter_context(mock.patch("warnings.showwarning", lambda message, *_: print(message, file=output)))
-        stack.enter_context(mock.patch.object(stages, "open_run", network.open))
-        for module in (plain_adapter, trainer_adapter):
+        stack.enter_context(mock.patch.object(network_backend, "open_run", network.open))
+        for module in (paid_training, paid_parts):
             stack.enter_context(mock.patch.object(module, "follow_round", network.follow))
         stack.enter_context(mock.patch.object(budget_check._Estimate, "is_within_cap", return_value=True))  # no prices
-        stack.enter_context(mock.patch.object(trainer_adapter, "fetch_losses", return_value=network.losses))
+        stack.enter_context(mock.patch.object(paid_parts, "fetch_losses", return_value=network.losses))
         table = SimpleNamespace(read=network.reports.get)
-        stack.enter_context(mock.patch.object(trainer_adapter, "fetch_metrics", return_value=table))
+        stack.enter_context(mock.patch.object(paid_parts, "fetch_metrics", return_value=table))
         try:
             solvent.train(*arguments, **options, account=_Account(), budget=1, accept=Kind)
         finally:
@@ -145,7 +146,12 @@ class _Network:
             plan=Single(),
             builder=SimpleNamespace(bundle=bundle, schedules={ONLY_VARIANT: range(bundle.record.steps)}),
             journal=SimpleNamespace(
-                paid=0, fees=0, entries=[], rounds=[SimpleNamespace(ranking=[finished])], compiler_version=CURRENT
+                paid=0,
+                fees=0,
+                has_storage=False,
+                entries=[],
+                rounds=[SimpleNamespace(ranking=[finished])],
+                compiler_version=CURRENT,
             ),
         )
 

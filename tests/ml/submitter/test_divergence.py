@@ -11,7 +11,7 @@ import pytest
 from torch import nn
 
 import solvent
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.submitter.errors import NoResult, PartFailed
 from solvent.ml.submitter.tasks.results import Trained
 from tests.support.notebook import Notebook

@@ -21,7 +21,7 @@ from torch.nn.functional import cross_entropy
 import solvent
 from solvent.cli.root import solvent as command
 from solvent.ml.backend.inputs.embedded_tensors import could_be_data
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.submitter import Request
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.runtime.crypto import to_ss58

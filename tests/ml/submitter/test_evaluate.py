@@ -32,6 +32,7 @@ from solvent.ml.certificates.overlap import count_overlap
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest, KnownDifference, NoResult, RunBusy
+from solvent.ml.submitter.evaluate_call import evaluator
 from solvent.ml.submitter.pricing.costs import paid_for
 from solvent.ml.train import evaluation as stages
 from solvent.ml.training.differences import Difference, Kind
@@ -151,7 +152,7 @@ def test_a_repeated_call_pays_nothing(scored: Scored, folder: Path) -> None:
 def test_an_interrupted_call_resumes_its_task(scored: Scored, folder: Path) -> None:
     rows = tuple(tensor[:9] for tensor in scored.rows)
     with (
-        mock.patch.object(stages, "follow_evaluation", side_effect=KeyboardInterrupt),
+        mock.patch.object(evaluator, "follow_evaluation", side_effect=KeyboardInterrupt),
         pytest.raises(KeyboardInterrupt),
     ):
         scored.evaluate(rows)
@@ -172,15 +173,15 @@ def test_only_an_unpaid_evaluation_is_refused_for_a_difference(scored: Scored, f
 
 def test_a_second_call_is_refused_while_the_first_has_no_journal_yet(scored: Scored, folder: Path) -> None:
     rows = tuple(tensor[:8] for tensor in scored.rows)
-    start = stages.start_within_budget
+    start = evaluator.start_within_budget
 
     def start_after_second_call(*arguments: Any) -> None:
-        with mock.patch.object(stages, "start_within_budget", start), pytest.raises(RunBusy):
+        with mock.patch.object(evaluator, "start_within_budget", start), pytest.raises(RunBusy):
             scored.evaluate(rows)
         start(*arguments)
 
     before = scored.notebook.tasks
-    with mock.patch.object(stages, "start_within_budget", start_after_second_call):
+    with mock.patch.object(evaluator, "start_within_budget", start_after_second_call):
         first = scored.evaluate(rows)
     assert scored.evaluate(rows).task == first.task
     assert scored.notebook.tasks.keys() - before.keys() == {first.task}
@@ -467,7 +468,7 @@ def test_the_refund_of_a_cancelled_task_does_not_count_as_paid(tmp_path: Path, m
     with closing(Notebook(tmp_path, monkeypatch)) as notebook:
         notebook.site.market.leave(SOLVER)
         with (
-            mock.patch.object(stages, "follow_evaluation", side_effect=KeyboardInterrupt),
+            mock.patch.object(evaluator, "follow_evaluation", side_effect=KeyboardInterrupt),
             pytest.raises(KeyboardInterrupt),
         ):
             solvent.evaluate(model, rows, **terms_of(notebook))
@@ -493,7 +494,7 @@ def test_a_corrupt_solver_is_slashed_and_another_gives_the_true_score(tmp_path: 
 
         bond = read_bond()
         with (
-            mock.patch.object(stages, "follow_evaluation", side_effect=KeyboardInterrupt),
+            mock.patch.object(evaluator, "follow_evaluation", side_effect=KeyboardInterrupt),
             pytest.raises(KeyboardInterrupt),
         ):
             solvent.evaluate(model, rows, batch_size=2, **terms_of(notebook))

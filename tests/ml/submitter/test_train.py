@@ -23,11 +23,11 @@ import solvent
 from solvent.cli.ports import reserve_port
 from solvent.cli.task.main import command
 from solvent.errors import NodeUnreachable
+from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.accounting.task_names import find_task
 from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.inputs.start_state import Start
 from solvent.ml.submitter.tasks import snapshots
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError

@@ -8,7 +8,8 @@ from contextlib import contextmanager
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskTerms
-from solvent.ml.submitter.pricing.task_terms import DEFAULT_AUDITS, TRAINING_BLOCKS
+from solvent.ml.backend.inputs.intervals import DEFAULT_AUDITS
+from solvent.ml.submitter.pricing.task_terms import TRAINING_BLOCKS
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job
 from solvent.runtime.pallets.tasks.pool import estimate_pool

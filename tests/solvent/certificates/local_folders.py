@@ -15,8 +15,8 @@ from solvent.certificates.evidence import LocalEvidence, LocalTask
 from solvent.certificates.records import verify_evidence
 from solvent.certificates.statement import LOCAL_PREDICATE_TYPE, MODEL_FILE, build_claims
 from solvent.cli.verify import command
+from solvent.ml.backend.inputs.start_state import with_init
 from solvent.ml.local.folders import LocalResult, build_local_spec, write_local_folder
-from solvent.ml.submitter.inputs.start_state import with_init
 from solvent.ml.training.bundle import Bundle, BundleRecord, ModelTensor, save_bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import StepRunner, replay

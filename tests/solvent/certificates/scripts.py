@@ -6,7 +6,6 @@ import json
 import runpy
 import sys
 from contextlib import nullcontext
-from importlib import import_module
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -21,11 +20,10 @@ def publish(notebook: Notebook, text: str, *arguments: str) -> None:
     """Run a script in the working directory, with the market in place of a development chain."""
     SCRIPT.write_text(text)
     connection = nullcontext((notebook.me.seed, notebook.client))
-    train, evaluate = (import_module(f"solvent.ml.submitter.{name}") for name in ("train", "evaluate"))
     with (
         mock.patch("solvent.development.dev", nullcontext),
-        mock.patch.object(train, "_connected", return_value=connection),
-        mock.patch.object(evaluate, "_connected", return_value=connection),
+        mock.patch("solvent.ml.api.backends.connected", return_value=connection),
+        mock.patch("solvent.ml.api.evaluate.connected", return_value=connection),
         mock.patch.object(sys, "argv", [str(SCRIPT), *arguments]),
     ):
         runpy.run_path(str(SCRIPT), run_name="__main__")

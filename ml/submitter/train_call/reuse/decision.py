@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from enum import Enum
 from typing import Literal, NamedTuple
 
+from solvent.ml.backend.objects.seeds import FIRST_CALL
 from solvent.ml.submitter.accounting.task_names import Note
 from solvent.ml.submitter.inputs.equivalence import Verdict
-from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL, NO_FINGERPRINT, UNKNOWN, Fingerprint
+from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, UNKNOWN, Fingerprint
 from solvent.ml.submitter.train_call.reuse.seeds import NOTHING_DRAWN
 
 

@@ -7,15 +7,20 @@ They depend on what the user gave, so they outlast new fields of `Request` and c
 from __future__ import annotations
 
 import hashlib
-import json
-from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
 from typing import Any
 
 import torch
 
-from solvent.ml.backend.objects.user_objects import UserObjects, digest_weight_roots, digest_weights
+from solvent.ml.backend.objects.digests import (
+    digest_json,
+    digest_random_weights,
+    digest_weight_roots,
+    digest_weights,
+)
+from solvent.ml.backend.objects.seeds import FIRST_CALL
+from solvent.ml.backend.objects.user_objects import UserObjects
 from solvent.ml.capture.batches.short_batches import list_shorter
 from solvent.ml.capture.init.initializers import locate_fresh
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
@@ -41,11 +46,7 @@ TRACER = (
     "ml/capture/user_step/operation_digest.py",
 )
 """The sources that decide what `digest_operations` sees of the user's code."""
-RANKED_VALUES = 16
-"""So many values of a tensor tell two draws apart by their order."""
 
-FIRST_CALL = ""
-"""The `Fingerprint.origin` of a training that continues no other."""
 SINGLE_TASK = ""
 """The `Fingerprint.stops` of a training whose weights are read only at its end."""
 UNKNOWN = ""
@@ -87,9 +88,9 @@ class Fingerprint:
     has_derived_seed: bool = False
     """Whether the task's seed follows from `seed`, if there is one. Otherwise it was random."""
     seed: int | None = None
-    """`TrainingCall.script_seed`. A task without a derived seed gets that of the first seeded call that finds it."""
+    """`PaidCall.script_seed`. A task without a derived seed gets that of the first seeded call that finds it."""
     draws: str = ""
-    """What tells apart two models with fresh weights (`_digest_draws`); empty for other models."""
+    """What tells apart two models with fresh weights (`digest_random_weights`); empty for other models."""
     stream: str = ""
     """Where PyTorch's generator was when the call began (`mark_stream`)."""
     reinitializes: bool | None = None
@@ -121,11 +122,11 @@ def take_fingerprint(
             operations = digest_operations(training, batch.fields)
             settings = _describe_settings(objects, training)
             fresh = locate_fresh(training.model)
-            draws = _digest_draws(training, fresh, initial)
+            draws = digest_random_weights(training, fresh, initial)
         if "FEATURES" in settings:  # the samples are made by weights that stay local
             settings["features"] = bundle.record.data_root.hex()
         return Fingerprint(
-            settings=_digest([account.hex(), describe_terms(request), settings]),
+            settings=digest_json([account.hex(), describe_terms(request), settings]),
             operations=operations,
             weights=digest_start(weights or digest_weight_roots(model), initial),
             tracer=digest_sources(*TRACER),
@@ -139,26 +140,6 @@ def take_fingerprint(
         )
 
 
-def digest_draws(objects: UserObjects) -> str:
-    """Return the `Fingerprint.draws` of a training, without running its model."""
-    with objects.as_captured():
-        samples, _ = objects.fit_data()
-        training = objects.build_training(samples)
-        return _digest_draws(training, locate_fresh(training.model), objects.config.initial)
-
-
-def _digest_draws(training: Training, fresh: Mapping[str, int], initial: Any) -> str:
-    """Return a digest of a model's random weights, but not of their values: those depend on the CPU.
-
-    ``fresh`` ones count by their position in PyTorch's stream, and those in ``initial`` by their signs and order.
-    """
-    if fresh:
-        return _digest([torch.initial_seed(), *sorted(fresh.values())])
-    names = sorted(training.tensors.keys() & dict(initial or {}).keys())
-    samples = [training.tensors[name].detach().flatten()[:RANKED_VALUES] for name in names]
-    return _digest([[values > 0, values.argsort(stable=True)] for values in samples]) if samples else ""
-
-
 def digest_start_bytes(objects: UserObjects, initial: Any) -> str:
     """Return the `Fingerprint.weights` that hashes the bytes of the float32 weights, instead of their roots."""
     with stage("identifying the weights"), objects.as_captured():
@@ -168,7 +149,7 @@ def digest_start_bytes(objects: UserObjects, initial: Any) -> str:
 def digest_start(weights: str, initial: Any) -> str:
     """Return the `Fingerprint.weights` of a model whose ``weights`` have this digest."""
     distributions = sorted(dict(initial or {}).items())
-    return _digest([weights, repr(distributions)])
+    return digest_json([weights, repr(distributions)])
 
 
 def _choose_observed_batch(objects: UserObjects, bundle: Bundle, samples: Dataset) -> Dataset:
@@ -217,7 +198,7 @@ def _describe_optimizer(training: Training) -> list[Any]:
         options = {
             option: value
             for option, value in group.items()
-            if option not in defaults or _digest(value) != _digest(defaults[option])
+            if option not in defaults or digest_json(value) != digest_json(defaults[option])
         }
         options["params"] = sorted(names[id(parameter)] for parameter in group["params"] if id(parameter) in names)
         groups.append(options)
@@ -251,13 +232,3 @@ def digest_sources(*patterns: str) -> str:
         for path in paths:
             digest.update(path.read_bytes())
     return digest.hexdigest()
-
-
-def _digest(value: Any) -> str:
-    """Hash JSON values, arrays and tensors. Any other object is hashed by its ``repr``."""
-    text = json.dumps(value, sort_keys=True, default=_to_json)
-    return hashlib.blake2b(text.encode(), digest_size=32).hexdigest()
-
-
-def _to_json(value: Any) -> Any:
-    return value.tolist() if hasattr(value, "tolist") else repr(value)

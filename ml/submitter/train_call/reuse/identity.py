@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.submitter.accounting.task_names import Note
 from solvent.ml.submitter.inputs.equivalence import (
     Verdict,
@@ -19,7 +20,6 @@ from solvent.ml.submitter.inputs.equivalence import (
 from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import SINGLE
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.reuse.fingerprint import (
     NO_FINGERPRINT,
     UNKNOWN,

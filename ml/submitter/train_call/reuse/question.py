@@ -6,7 +6,7 @@ import time
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from solvent.ml.submitter.tasks.task_files import kept_bundle
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.training.bundle import Bundle
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import fields, is_dataclass, replace
 from typing import Any
 
-from solvent.ml.submitter.inputs.start_state import FRESH
+from solvent.ml.backend.inputs.start_state import FRESH
 from solvent.ml.submitter.request import Request
 
 REQUEST_TEXT = (

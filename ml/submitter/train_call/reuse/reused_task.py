@@ -5,10 +5,11 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle, tasks_folder
+from solvent.ml.backend.objects.seeds import FIRST_CALL
 from solvent.ml.backend.objects.user_objects import warn_of_difference
-from solvent.ml.submitter.tasks.task_files import kept_bundle, tasks_folder
 from solvent.ml.submitter.train_call.reuse.decision import EarlierTask
-from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL, NO_FINGERPRINT, Fingerprint
+from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, Fingerprint
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.reuse.stored_tasks import (
     decode_spec,

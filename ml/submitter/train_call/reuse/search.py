@@ -9,12 +9,13 @@ from functools import cached_property
 from solvent.client import Client
 from solvent.keys import account_of
 from solvent.ml.backend.objects.user_objects import UserObjects
+from solvent.ml.backend.training import NO_STOPS, CompiledTraining, LoopStops
 from solvent.ml.submitter.accounting.task_names import Note
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.equivalence import Verdict
 from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.request import Request
-from solvent.ml.submitter.train_call.call import NO_STOPS, LoopStops, TrainingCall
+from solvent.ml.submitter.train_call.call import PaidCall
 from solvent.ml.submitter.train_call.default_name import name_model
 from solvent.ml.submitter.train_call.model_origin import was_loaded_by_this_process
 from solvent.ml.submitter.train_call.reuse.decision import Decision, EarlierTask, Rule, decide, is_same_training
@@ -31,7 +32,6 @@ from solvent.ml.submitter.train_call.reuse.stored_tasks import (
     was_asked,
     was_delivered,
 )
-from solvent.ml.train.compilation import CompiledTraining
 
 QUESTIONS = {
     Rule.OTHER_START: (
@@ -71,7 +71,7 @@ OWN_DRAWS = ". If the script draws or splits its data at random, set the seed {s
 
 
 def identify_training(
-    call: TrainingCall, objects: UserObjects, compiled: CompiledTraining, default_name: str, stops: LoopStops = NO_STOPS
+    call: PaidCall, objects: UserObjects, compiled: CompiledTraining, default_name: str, stops: LoopStops = NO_STOPS
 ) -> RequestedTraining:
     """Fingerprint a compiled training. Its weights are read after each of the ``stops``, and at its end."""
     payer = call.payer

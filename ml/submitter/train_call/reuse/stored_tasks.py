@@ -11,11 +11,13 @@ from pathlib import Path
 
 from solvent.client import Client
 from solvent.machine.atomic_files import write_atomically
+from solvent.ml.backend.inputs.kept_bundles import tasks_folder
+from solvent.ml.backend.objects.seeds import FIRST_CALL
 from solvent.ml.submitter import migrations
 from solvent.ml.submitter.accounting.journal import Journal, find_run, is_locked
 from solvent.ml.submitter.accounting.task_names import Note, list_former_names, read_note, read_notes, read_record
-from solvent.ml.submitter.tasks.task_files import DELIVERED_FILE, tasks_folder
-from solvent.ml.submitter.train_call.reuse.fingerprint import FIRST_CALL, NO_FINGERPRINT, SINGLE_TASK, Fingerprint
+from solvent.ml.submitter.tasks.task_files import DELIVERED_FILE
+from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, SINGLE_TASK, Fingerprint
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec

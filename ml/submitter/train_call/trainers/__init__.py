@@ -1,5 +1,1 @@
-"""What `solvent.train` does only for a library's trainer: its parts, its checkpoints, and undoing a failed call.
-
-Start at `trainer_adapter`. The library's loop is recorded, checked and replayed in
-`solvent.ml.capture.frontends.trainers`, which needs no network. "Trainers" in ARCHITECTURE.md maps both packages.
-"""
+"""The network's side of a library's trainer: dividing its loop into tasks, and resuming from a checkpoint."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from functools import partial
 
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.outputs.checkpoints import FALSE_CHECKPOINT, TaskCheckpoints
 from solvent.ml.submitter.plan import Finished
 from solvent.ml.submitter.retry import is_transient, patiently
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import keep_end
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.model_origin import is_state_deleted, remember_restored
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import Tensors

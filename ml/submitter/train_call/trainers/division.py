@@ -20,6 +20,7 @@ from decimal import Decimal
 from itertools import pairwise
 
 from solvent.amounts import show_amount
+from solvent.ml.backend.inputs.intervals import DEFAULT_AUDITS, MINIMUM_EXACT_INTERVAL, cheapest_interval
 from solvent.ml.submitter.engine.interim_parts import InterimStops
 from solvent.ml.submitter.engine.node_space import measure_run
 from solvent.ml.submitter.engine.quote import Quote
@@ -29,7 +30,6 @@ from solvent.ml.submitter.matching.detection_guarantee import find_weakest
 from solvent.ml.submitter.plan import CheckpointStops, Plan, Single, Stops
 from solvent.ml.submitter.pricing.costs import market_of
 from solvent.ml.submitter.pricing.offer import Offer
-from solvent.ml.submitter.pricing.task_terms import DEFAULT_AUDITS, MINIMUM_EXACT_INTERVAL, cheapest_interval
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining

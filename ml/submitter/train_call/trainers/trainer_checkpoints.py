@@ -26,11 +26,12 @@ from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.submitter.accounting.journal import Journal, list_runs, read_plan
 from solvent.ml.submitter.plan import Stops
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.train_call.call import TrainingCall
-from solvent.ml.submitter.train_call.model_origin import has_optimizer_state, read_checkpoint_digests, read_position
+from solvent.ml.submitter.train_call.call import PaidCall
+from solvent.ml.submitter.train_call.model_origin import has_optimizer_state, read_checkpoint_digests
 from solvent.ml.submitter.train_call.open_run import refuse_other_stops, reopen
 from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, Fingerprint, take_fingerprint
 from solvent.ml.submitter.train_call.reuse.question import PaidTask, build_question
+from solvent.ml.submitter.train_call.reuse.recorded_seeds import read_position
 from solvent.ml.submitter.train_call.reuse.stored_tasks import read_fingerprint, read_live_task
 from solvent.ml.training import compiler_version
 from solvent.runtime.errors import SolventError
@@ -110,7 +111,7 @@ class InterruptedRuns:
     without the checkpoint, so record the rest of the training afterwards.
     """
 
-    def __init__(self, call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any]) -> None:
+    def __init__(self, call: PaidCall, loop: LibraryLoop, settings: Mapping[str, Any]) -> None:
         self._call = call
         self._loop = loop
         self._candidates = list(_list_candidates(call))
@@ -166,7 +167,7 @@ class InterruptedRuns:
         return {SCRIPT: " ".join(sorted(digests)), SCRIPT_SEED: str(seed), SCRIPT_POSITION: str(position)}
 
 
-def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
+def _list_candidates(call: PaidCall) -> Iterator[_Candidate]:
     """Yield the runs that have further parts after one that produced the model's weights, the latest first."""
     account = account_of(call.payer.secret_key)
     for folder, journal in list_runs().items():
@@ -192,7 +193,7 @@ def _list_candidates(call: TrainingCall) -> Iterator[_Candidate]:
 
 
 def _identify_script(
-    call: TrainingCall, loop: LibraryLoop, seed: _ScriptSeed, settings: Mapping[str, Any], has_parts: bool
+    call: PaidCall, loop: LibraryLoop, seed: _ScriptSeed, settings: Mapping[str, Any], has_parts: bool
 ) -> set[str]:
     """Return the digests of what the loop trains without its checkpoint; none if it has one part or is refused.
 
@@ -225,7 +226,7 @@ def _digest_script(fingerprint: Fingerprint) -> set[str]:
     return digests
 
 
-def _reopen_at_checkpoint(call: TrainingCall, run: Run, parts: int, stops: Sequence[int]) -> Position | None:
+def _reopen_at_checkpoint(call: PaidCall, run: Run, parts: int, stops: Sequence[int]) -> Position | None:
     """Reopen a run, if it ends with the resumed loop, and one of its parts ends at each of that loop's ``stops``."""
     run_stops = _list_stops(run)
     updates_done = run_stops[parts - 1]

@@ -26,8 +26,8 @@ from solvent.ml.submitter.retry import Waiting, log, wait_until
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.results import find_end
 from solvent.ml.submitter.tasks.settled_audits import require_audited
-from solvent.ml.submitter.train_call.call import explaining_interruption
 from solvent.ml.submitter.train_call.model_origin import remember_interim_root
+from solvent.ml.submitter.train_call.rounds import explaining_interruption
 from solvent.ml.submitter.train_call.training_bar import TrainingBar
 
 MARKER_PREFIX = "unsettled-"

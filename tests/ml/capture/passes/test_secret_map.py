@@ -12,12 +12,13 @@ from torch import nn
 
 from solvent.cli.task.compile import compile_file
 from solvent.downloads.url_policy import Reach
+from solvent.ml.backend.inputs.kept_bundles import keep_bundle
+from solvent.ml.backend.inputs.start_state import require_same_map
 from solvent.ml.capture.compile_file import capture_names
 from solvent.ml.capture.passes.secret_map import draw_map, orthogonal
 from solvent.ml.submitter.errors import IncompatibleStart
-from solvent.ml.submitter.inputs.start_state import require_same_map
 from solvent.ml.submitter.tasks.results import Trained
-from solvent.ml.submitter.tasks.task_files import fetch_bundle, keep_bundle
+from solvent.ml.submitter.tasks.task_files import fetch_bundle
 from solvent.ml.training.bundle import Bundle, Terms, save_local_tensors
 from solvent.ml.training.local import run_locally
 from solvent.ml.training.local_tensors import LOCAL_TENSORS_FILE, REFERENCE_FILE, local_tensors_folder

@@ -12,6 +12,7 @@ from torch import nn
 from torch.utils.data import DataLoader
 
 import solvent
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.recordings import from_recording
@@ -20,7 +21,6 @@ from solvent.ml.capture.passes.unpadding import unpad_program
 from solvent.ml.capture.stages import passes as passes_stage
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.views import View
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.tolerant.runner import TorchRunner
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.local import local_job, run_locally

@@ -8,11 +8,13 @@ import sys
 import pytest
 
 from solvent.machine.directories import data_path
-from solvent.ml.submitter.engine.cache_limit import holding_weights, list_weights, prune_weights
+from solvent.ml.backend.inputs.cache_holds import holding_weights
+from solvent.ml.submitter.engine.cache_limit import list_weights, prune_weights
 
 KILLED_CALL = """
 import os, numpy
-from solvent.ml.submitter.engine.cache_limit import holding_weights, prune_weights
+from solvent.ml.backend.inputs.cache_holds import holding_weights
+from solvent.ml.submitter.engine.cache_limit import prune_weights
 from solvent.ml.training.tensor_files import write_tensors
 from solvent.ml.training.weights.weight_cache import cache_state
 

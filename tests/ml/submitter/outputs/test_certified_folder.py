@@ -21,9 +21,9 @@ import solvent
 from solvent.certificates import InvalidCertificate
 from solvent.cli.root import solvent as command_line
 from solvent.machine.directories import data_path
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.submitter.accounting.task_names import find_task
 from solvent.ml.submitter.errors import NoResult
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.training.saved_models import model_folder
 from solvent.ml.training.tensors import ArtifactError
 from tests.support.notebook import Notebook

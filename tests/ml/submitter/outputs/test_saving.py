@@ -12,8 +12,8 @@ from safetensors.torch import load_file, load_model
 from torch import Tensor, nn
 
 import solvent
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.submitter.tasks.results import fetch_result
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 from tests.support.notebook import Notebook
 from tests.support.submitting import fetch_model
 from tests.support.verdicts import verify_accepting

@@ -17,6 +17,7 @@ from torch import Tensor, nn, optim
 from torch.utils.data import DataLoader, RandomSampler, TensorDataset, default_collate
 
 import solvent
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.backend.objects.optimizer_state import (
     digest_optimizer_roots,
     digest_optimizer_state,
@@ -24,7 +25,7 @@ from solvent.ml.backend.objects.optimizer_state import (
     read_optimizer_state,
     without_state,
 )
-from solvent.ml.backend.objects.user_objects import UserObjects, digest_weights
+from solvent.ml.backend.objects.user_objects import UserObjects
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.optim.initial_state import using_optimizer_state
 from solvent.ml.submitter import Request, Start

@@ -13,6 +13,7 @@ import torch
 from torch import Tensor, nn, optim
 
 import solvent
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle, tasks_folder
 from solvent.ml.backend.objects import user_objects
 from solvent.ml.capture import compiler
 from solvent.ml.submitter import Hosting, Request, Start, Submitter
@@ -20,11 +21,10 @@ from solvent.ml.submitter.accounting.task_names import NOTE_FILE, read_note
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs import equivalence
 from solvent.ml.submitter.inputs.schedule_parts import resumes
-from solvent.ml.submitter.tasks.task_files import kept_bundle, tasks_folder
+from solvent.ml.submitter.train_call import paid_training
 from solvent.ml.submitter.train_call.reuse import fingerprint
 from solvent.ml.submitter.train_call.reuse.request_text import describe_terms
 from solvent.ml.submitter.train_call.reuse.stored_tasks import FINGERPRINT_FILE, decode_spec, read_fingerprint
-from solvent.ml.train import plain_adapter
 from tests.support.node import running_node
 from tests.support.releases import LaterRequest, change_compiler
 from tests.support.seeds import start_unseeded
@@ -86,7 +86,7 @@ def submit(payer: Submitter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         return followed.value.args[0]
 
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    monkeypatch.setattr(plain_adapter, "follow_round", follow)
+    monkeypatch.setattr(paid_training, "follow_round", follow)
     return call
 
 

@@ -15,9 +15,9 @@ from torch import nn
 
 import solvent
 from solvent.cli.stored_files import list_stored
+from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.submitter.accounting.journal import find_run_by_name, list_runs
 from solvent.ml.submitter.accounting.task_names import find_task
-from solvent.ml.submitter.tasks.task_files import kept_bundle
 from solvent.ml.submitter.train_call.default_name import name_model
 from solvent.runtime.pallets import tasks
 from tests.support.notebook import Notebook

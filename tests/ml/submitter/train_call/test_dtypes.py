@@ -11,10 +11,11 @@ import torch
 from torch import nn, optim
 
 import solvent
-from solvent.ml.backend.objects.user_objects import digest_weight_roots
+from solvent.ml.backend.objects.digests import digest_weight_roots
+from solvent.ml.backend.trained_state import load_weights
 from solvent.ml.capture.init.lazy_weights import as_state_array
 from solvent.ml.submitter.accounting.task_names import read_notes
-from solvent.ml.submitter.tasks.results import Trained, load_weights
+from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from tests.support.notebook import Notebook
 

@@ -16,7 +16,9 @@ from torch.nn.utils import parametrize
 import solvent
 from solvent.ml.capture import compiler
 from solvent.ml.submitter.errors import BudgetExceeded
-from solvent.ml.train import plain_adapter, stages
+from solvent.ml.submitter.train_call import backend as network_backend
+from solvent.ml.submitter.train_call import paid_training
+from solvent.ml.train import plain_adapter
 from tests.support.notebook import Notebook
 from tests.support.object_states import describe_model, describe_optimizer
 
@@ -28,9 +30,9 @@ STAGES = [
     *((compiler, name) for name in OF_THE_COMPILER.split()),
     (plain_adapter.PlainAdapter, "restore"),
     (plain_adapter.PlainAdapter, "describe"),
-    (stages, "identify_training"),
-    (stages, "open_run"),
-    (plain_adapter, "follow_round"),
+    (network_backend, "identify_training"),
+    (network_backend, "open_run"),
+    (paid_training, "follow_round"),
 ]
 
 
@@ -119,7 +121,7 @@ def test_an_error_within_any_forward_pass_changes_nothing(
     def refuse(*_: Any, **__: Any) -> None:
         raise BudgetExceeded("every pass has run")
 
-    monkeypatch.setattr(stages, "open_run", refuse)
+    monkeypatch.setattr(network_backend, "open_run", refuse)
     script = Script()
     before = script.describe()
     for first_failure in itertools.count():

@@ -17,7 +17,7 @@ from torch.utils.data import DataLoader, TensorDataset
 import solvent
 from solvent.cli.root import solvent as command
 from solvent.ml.backend.acceptance import read_accept, require_accepted
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.submitter.errors import InvalidRequest, KnownDifference, TrainingDiffers
 from solvent.ml.training.differences import Difference, Kind

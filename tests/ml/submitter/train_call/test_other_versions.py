@@ -16,10 +16,10 @@ from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
 from solvent.machine.directories import data_path
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.inputs.kept_bundles import tasks_folder
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.submitter import Start
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call.reuse.stored_tasks import FINGERPRINT_FILE
 from tests.support.notebook import Notebook
 from tests.support.releases import raise_compiler_version

@@ -16,13 +16,13 @@ from torch import nn, optim
 from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.inputs.kept_bundles import tasks_folder
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.samples.global_generators import list_generator_texts
 from solvent.ml.submitter import Start
 from solvent.ml.submitter.accounting.journal import list_runs, locked
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, TrainingDiffers
 from solvent.ml.submitter.tasks.results import fetch_result
-from solvent.ml.submitter.tasks.task_files import tasks_folder
 from solvent.ml.submitter.train_call import call
 from solvent.ml.submitter.train_call.reuse.stored_tasks import (
     FINGERPRINT_FILE,

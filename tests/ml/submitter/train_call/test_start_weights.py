@@ -18,16 +18,18 @@ import solvent
 from solvent.downloads.url_policy import PUBLIC_ONLY
 from solvent.machine import atomic_files
 from solvent.machine.directories import data_path
-from solvent.ml.backend.objects import user_objects
+from solvent.ml.backend.inputs.cache_holds import LIMIT_VARIABLE
+from solvent.ml.backend.inputs.kept_bundles import tasks_folder
+from solvent.ml.backend.objects import digests
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.validate.comparison import DifferentTraining
-from solvent.ml.submitter.engine.cache_limit import LIMIT_VARIABLE, prune_weights
+from solvent.ml.submitter.engine.cache_limit import prune_weights
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, NothingTrained
 from solvent.ml.submitter.tasks.results import Trained, kept_folder
-from solvent.ml.submitter.tasks.task_files import compile_into, tasks_folder
+from solvent.ml.submitter.tasks.task_files import compile_into
+from solvent.ml.submitter.train_call import backend as network_backend
 from solvent.ml.submitter.train_call.reuse import fingerprint, identity
 from solvent.ml.submitter.train_call.reuse.stored_tasks import read_fingerprint, write_fingerprint
-from solvent.ml.train import stages
 from solvent.ml.training import hashing
 from solvent.ml.training.bundle import START_FILE
 from solvent.ml.training.weights.weight_cache import cache_folder, list_shared
@@ -76,7 +78,7 @@ def test_an_uploaded_weight_is_written_once_and_hashed_for_its_origin_and_for_th
         monkeypatch.setattr(module, name, note)
 
     spy(hashing, "tensor_root")
-    spy(user_objects, "tensor_root")
+    spy(digests, "tensor_root")
     spy(atomic_files, "_write_sparsely", position=1)
     monkeypatch.setattr(fingerprint, "digest_weights", mock.Mock(side_effect=AssertionError))
     train(notebook, model)
@@ -89,7 +91,7 @@ def test_an_uploaded_weight_is_written_once_and_hashed_for_its_origin_and_for_th
 def test_the_start_of_a_fingerprint_of_0_4_0_is_recognised(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
     train(notebook, build())
     (task_id,) = notebook.tasks
-    as_released = fingerprint._digest([user_objects.digest_weights(build()), "[]"])
+    as_released = digests.digest_json([digests.digest_weights(build()), "[]"])
     stored = replace(read_fingerprint(task_id), weights=as_released, may_hash_bytes=True)
     write_fingerprint(tasks_folder() / task_id.hex(), stored)
     monkeypatch.setattr(identity, "starts_alike", lambda *_: False)  # as when the uploaded weights are pruned
@@ -130,12 +132,12 @@ def test_the_cache_keeps_the_weights_of_a_running_call_but_not_those_of_refused_
         raise DifferentTraining("refused")
 
     monkeypatch.setenv(LIMIT_VARIABLE, "0")
-    monkeypatch.setattr(stages, "open_run", prune_and_refuse)
+    monkeypatch.setattr(network_backend, "open_run", prune_and_refuse)
     with pytest.raises(DifferentTraining, match="refused"):
         train(notebook, build())
     assert not [*cache_folder().iterdir(), *data_path("runs").iterdir()]
 
-    monkeypatch.setattr(stages, "open_run", mock.Mock(side_effect=NoResult("cancelled")))
+    monkeypatch.setattr(network_backend, "open_run", mock.Mock(side_effect=NoResult("cancelled")))
     with pytest.raises(NoResult, match="cancelled"):
         train(notebook, build())
     assert len(list(cache_folder().iterdir())) == 1  # `solvent task resume` uploads it again

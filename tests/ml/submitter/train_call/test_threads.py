@@ -14,7 +14,7 @@ from torch import nn
 
 import solvent
 from solvent.errors import WaitTimedOut
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.capture.frontends.trainers.random_streams import RandomStreams
 from solvent.ml.patching import assigning
 from solvent.ml.submitter.retry import repeat

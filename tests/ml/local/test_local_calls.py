@@ -19,14 +19,14 @@ import solvent
 from solvent.cli.root import solvent as command
 from solvent.connection.interception import NO_NODE, StandIn, standing_in
 from solvent.errors import NodeUnreachable
-from solvent.ml.backend.objects.user_objects import digest_weights
+from solvent.ml.backend.inputs.start_state import Start
+from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.local import run as local_run
 from solvent.ml.local import saved_states
 from solvent.ml.local.held_results import find_held
 from solvent.ml.submitter import Request
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.inputs.start_state import Start
 from tests.solvent.certificates.verifying import list_standings
 from tests.support.local_runs import watch_steps
 from tests.support.seeds import start_unseeded
