@@ -79,6 +79,7 @@ CHECKED = (PROVED, AUDITING, DISPUTED)
 FINED_FOR = {ASSIGNED: "accept", TRAINING: "train"}
 """Status of a task -> what a solver is fined for missing, for the log."""
 HEARTBEAT = "tasks.Heartbeat"
+ACCEPT = "tasks.Accept"
 REPORTS_SHARE = 10
 """Heartbeats between the first and the last step may cost the solver's fee divided by this."""
 
@@ -336,8 +337,9 @@ class Solver(HasStrategy):
                 return True
             if session.is_rate_limited:
                 return False
-            fees = next(optional_count) * session.metrics.last_fees.get(HEARTBEAT, 0)
-            return fees <= allowance
+            last_fees = session.metrics.last_fees
+            # Many heartbeats may be sent before the first is in a block. An acceptance costs about as much.
+            return bool(next(optional_count) * last_fees.get(HEARTBEAT, last_fees.get(ACCEPT, 0)) <= allowance)
 
         def send(step: int, bits: int) -> None:
             nonlocal is_failing

@@ -171,16 +171,18 @@ def test_every_fee_is_counted_also_of_calls_that_nobody_waits_for() -> None:
     assert worker.session.metrics.calls == {("system.Remark", True): 2}
 
 
-@pytest.mark.parametrize(("fee", "reports"), [(1, STEPS), (10**12, 2)])
+@pytest.mark.parametrize(("fee", "reports"), [(1, STEPS), (10**12, 2), (None, 2)])
 def test_heartbeats_between_the_first_and_last_step_are_limited_by_their_fees(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fee: int, reports: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fee: int | None, reports: int
 ) -> None:
+    """Without a ``fee``, no heartbeat has been in a block yet. The tiny task pays less than one would cost."""
     monkeypatch.setattr(training, "HEARTBEAT_SECONDS", (0.0, 0.0))
     monkeypatch.setattr(training, "BURST_SECONDS", 0.0)
     market = Market(tmp_path)
     market.verifier("//Verifier1")
     solver = market.solver("//Solver1")
-    solver.session.metrics.last_fees["tasks.Heartbeat"] = fee
+    if fee is not None:
+        solver.session.metrics.last_fees["tasks.Heartbeat"] = fee
     market.run_until(market.submit(tiny_task()), "proved", "auditing")
     sent = [one.name for one in solver.session.metrics.pending_calls]
     assert sent.count("tasks.Heartbeat") == reports, "the first and the last step are always told"
