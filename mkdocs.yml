@@ -34,6 +34,7 @@ plugins:
 
 nav:
   - Home: README.md
+  - docs/concepts.md
   - Tutorials:
       - docs/tutorials/installation.md
       - docs/tutorials/first-task.md
