@@ -191,7 +191,7 @@ def _end_attempt(ctx: Context, task_id: bytes, task: Task, board: Board, challen
     key = LossKey(task=task_id, attempt=board.attempt, loser=task.solver)
     loss = LOSSES.get(ctx.state, key)
     is_only_late = tasks.is_model_withheld(ctx.state, task_id) and loss == EMPTY_LOSS
-    is_undefended = loss is not None and is_forfeit(loss)
+    is_undefended = loss is not None and (loss == EMPTY_LOSS or is_forfeit(loss))
     reason = NOT_DELIVERED if is_only_late else NOT_DEFENDED if is_undefended else REFUTED
     is_away = is_only_late and presence.is_absent(ctx.state, task.solver, workers.SOLVER)
     close(ctx, task_id, board, VOID)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from solvent.runtime.codec import replace
-from solvent.runtime.pallets import balances, blobs, disputes, proofs, workers
+from solvent.runtime.pallets import balances, blobs, disputes, proofs, tasks, workers
 from solvent.runtime.pallets.blobs.storage import POOL, CommitteeDrawn, PlacementLost
 from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
@@ -139,6 +139,13 @@ def test_without_holders_only_a_solver_that_declared_version_4_stakes_on_its_ans
     market = ValidatorHolderMarket(rules)
     fees = market.owned(market.cheat) - market.owned_after_tab(market.cheat)
     assert market.loss_when_void() == (market.stake if is_slashed else fees)
+
+
+@pytest.mark.parametrize("rules", [2, 4])
+def test_a_proof_whose_state_is_missing_is_not_called_refuted(rules: int) -> None:
+    market = ValidatorHolderMarket(rules)
+    market.loss_when_void()
+    assert [event.reason for event in market.events(tasks.Pooled)] == ["proof not defended"]
 
 
 def test_a_verifier_that_runs_out_of_time_while_a_demand_is_open_is_not_fined() -> None:
