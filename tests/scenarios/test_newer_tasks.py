@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import required_version
 from solvent.runtime.state import Map, Value
@@ -56,6 +55,7 @@ def test_an_outdated_worker_refuses_a_task_and_names_the_version_that_it_needs(
     while market.task(name).status != "assigned":
         market.chain.chain.skip(1)
     pretend(market, monkeypatch, tasks.NEEDS, NOW + 1)
-    with pytest.raises(TaskRefused, match=f"needs runtime version {NOW + 1}, .* up to {NOW}: "):
-        solver.turn()
-    assert market.task(name).status == "assigned"
+    solver.turn()
+    reason = str(dict(solver.session.log.recent)["declined"]["reason"])
+    assert f"needs runtime version {NOW + 1}, and this release supports versions up to {NOW}: " in reason
+    assert account("//Solver1") in market.task(name).excluded, "it has declined, and is not asked again"

@@ -112,7 +112,8 @@ def test_on_runtime_7_a_node_tells_apart_senders_that_drew_the_same_tip(
         assert not is_salted(decode_extrinsic(rivals[0].raw).call)
 
 
-def test_a_higher_tip_does_not_displace_a_pending_call(tmp_path: Path) -> None:
+def test_a_higher_tip_does_not_displace_a_pending_call(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("solvent.extrinsics.outbox._NONCE_ATTEMPTS", 2)  # each gets the same nonce
     with running_node(tmp_path, seal_seconds=3600.0) as (_, client):
         client.submit_and_wait(ALICE, "system", REMARK)
         client._signer.prepare = lambda *_: (2, client.head(), client.head())  # behind a gap, so it stays pending

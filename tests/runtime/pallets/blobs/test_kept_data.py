@@ -141,6 +141,8 @@ def test_a_submitter_that_is_off_after_its_submission_loses_nothing(preset: str)
         assert not blobs.KEEPING.contains(market.state, task)
 
 
+@pytest.mark.extended
+@pytest.mark.thorough
 def test_a_week_of_asking_takes_few_rounds() -> None:
     with playing("testnet") as market:
         for name in VALIDATORS:
