@@ -10,7 +10,6 @@ from solvent.client import Client
 from solvent.errors import NodeUnreachable
 from solvent.ml.backend.inputs.cache_holds import holding_weights, read_limit
 from solvent.ml.backend.inputs.start_state import FRESH
-from solvent.ml.exact.devices import open_backend
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.engine.cache_limit import prune_weights, pruning_on_refusal
 from solvent.ml.submitter.engine.publication import require_consent_unless_resumable
@@ -87,6 +86,8 @@ def read_device(local: object) -> str | None:
     :raises InvalidRequest: if it is neither a Boolean nor text.
     :raises DeviceMissing: if this machine lacks the device.
     """
+    from solvent.ml.exact.devices import open_backend  # it needs NumPy
+
     if local is False:
         return None
     device = "cpu" if local is True else local

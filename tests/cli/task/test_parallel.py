@@ -30,7 +30,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.direct_stages import DirectStage
-from tests.scenarios.market import BALANCE, SUBMITTER
+from tests.scenarios.market import BALANCE, SUBMITTER, support_own_runtime
 from tests.support.chain import account
 
 pytestmark = pytest.mark.extended
@@ -39,6 +39,7 @@ pytestmark = pytest.mark.extended
 @pytest.fixture
 def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DirectStage:
     """Honest workers, who take their turns while the submitter waits."""
+    support_own_runtime(monkeypatch)
     stage = DirectStage(tmp_path / "people")
     for name in HONEST:
         stage.enter(name, SolverStrategy(), 4)

@@ -219,7 +219,7 @@ def test_a_loop_of_calls_is_followed_from_its_first_task(notebook: Notebook, adv
     text = f"""{START}
 loader = torch.utils.data.DataLoader(torch.utils.data.TensorDataset(x, y), 8, shuffle=True)
 for epoch in range(2):
-    train(model, loss, optimizer, loader, advance={advance}, certify="model" if epoch else None, **TERMS)
+    train(model, loss, optimizer, loader, advance={advance}, certify="model" if epoch else None, accept="loop", **TERMS)
     optimizer.param_groups[0]["lr"] /= 2
 """
     publish(notebook, text)
