@@ -19,7 +19,7 @@ from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, LossKey
 from solvent.runtime.pallets.proofs.overdue import drop_unstaked
 from solvent.runtime.pallets.proofs.pools import note_replaced
 from solvent.runtime.pallets.proofs.rewards import pot_due
-from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, Search, note_absent
+from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, Search, note_absent, restart_week
 from solvent.runtime.pallets.proofs.settlements import note_settlement
 from solvent.runtime.pallets.proofs.shares import checked_segments, list_open_shares
 from solvent.runtime.pallets.proofs.storage import (
@@ -254,6 +254,8 @@ def replace_verifier(
     has_lost = LOSSES.contains(ctx.state, LossKey(task=name, attempt=board.attempt, loser=audit.verifier))
     if workers.locked(ctx.state, audit.verifier, name) and not has_lost:
         note_absent(ctx.state, name, board, audit.verifier)
+    else:
+        restart_week(ctx, name, board)
     drop_unstaked(ctx.state, name, audit.verifier, workers.VERIFIER)
     task, fine = tasks.fine_worker(ctx, task, audit.verifier, parts, accepted=audit.status != DRAWN)
     ctx.deposit(VerifierReplaced(task=name, verifier=audit.verifier, reason=reason, penalty=fine))

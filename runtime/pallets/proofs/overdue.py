@@ -3,7 +3,8 @@
 Nothing settles unaudited, and a refund would give the model away. So a task can wait for ever, but no stake does:
 
 - The solver's is unlocked a week after the search began, without the time for which demanded states were held back.
-  A private task also pays its solver then, since its submitter chose the verifiers and the keys.
+  A private task also pays its solver then, since its submitter chose the verifiers and the keys. The week begins
+  again if a verifier is slashed.
 - That of a verifier that has passed is unlocked a week after its verdict. Its pass still counts, and is paid at
   settlement. Its witness takes no bets, which could win nothing.
 - After `UNAUDITED_DAYS`, the task's data and demanded states are released, with the bonds and the room of those who

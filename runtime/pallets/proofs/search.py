@@ -10,6 +10,7 @@ An absent verifier does not use up the board. It returns to its own place, and o
 from __future__ import annotations
 
 from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, replace
+from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.proofs.storage import PALLET, REPLACED, Audit, Board
 from solvent.runtime.state import Map, State
@@ -24,7 +25,8 @@ class Search(Record):
     """The search for one proof's verifiers, over all its draws."""
 
     begun: U63
-    """The block in which the proof was registered; for one from before runtime version 8, that of the upgrade."""
+    """The block in which the proof was registered, or its latest verifier was slashed. For a proof from before runtime
+    version 8, it begins as that of the upgrade."""
     absent: tuple[AccountId, ...]
     """The verifiers that may return, in the order in which they left."""
     next_return: U63
@@ -55,6 +57,16 @@ def is_unstaked(state: State, task_id: bytes) -> bool:
     """Return whether the solver of a live proof has its stake back."""
     search = SEARCH_RECORDS.get(state, task_id)
     return search is not None and search.unstaked > 0
+
+
+def restart_week(ctx: Context, task_id: bytes, board: Board) -> None:
+    """Let a solver's stake wait for another week, since a verifier was slashed.
+
+    Otherwise a cheat's accomplice could pass the proof, and use up the week in a dispute about its own witness.
+    """
+    search = search_of(ctx.state, task_id, board)
+    if not search.unstaked:
+        SEARCH_RECORDS.put(ctx.state, task_id, replace(search, begun=ctx.clock))
 
 
 def note_absent(state: State, task_id: bytes, board: Board, verifier: bytes) -> None:

@@ -252,6 +252,19 @@ def test_a_cheat_does_not_outlast_a_verifier_at_work() -> None:
     assert market.stake(market.solver) == market.record.estimate.solver_lock
 
 
+def test_a_slashed_verifier_does_not_use_up_the_solvers_week() -> None:
+    market = ShortWeek(verifiers=1, spec=ONE_VERIFIER)
+    market.to_proved()
+    market.audit_as(FIRST, 0)
+    open_dispute(market, FIRST, 0)
+    market.skip(2 * WEEK + 8)
+    lose(market, FIRST, 0)
+    market.skip(WEEK - 4)
+    assert market.stake(market.solver) == market.record.estimate.solver_lock
+    market.skip(8)
+    assert market.worker(market.solver).locked == 0
+
+
 def test_a_cheat_does_not_outlast_a_dispute() -> None:
     market = without_verifier()
     solver, stake = market.solver, market.record.estimate.solver_lock
