@@ -107,8 +107,8 @@ class Network:
         return {task_id: len(readers.publics) for task_id, readers in self.client.items(groups.READERS)}
 
 
-def is_answered(task: tasks.Task) -> bool:
-    return bool(task.excluded) or task.status not in ("pooled", "assigned")
+def has_declined(log: str, task_id: bytes) -> bool:
+    return any("declined" in line and f"0x{task_id.hex()} are not tagged" in line for line in log.splitlines())
 
 
 def test_the_updated_owner_fetches_rescues_and_continues_its_tasks_and_no_copy_of_them_is_trained(
@@ -144,7 +144,7 @@ def test_the_updated_owner_fetches_rescues_and_continues_its_tasks_and_no_copy_o
                 # A worker declines after half of its time to accept. Each call makes a block.
                 for _ in range(client.read(system.PARAMETERS).market.acceptance_blocks // 2):
                     client.submit_and_wait(secret_key_of("//Eve"), "system", system.Remark(b""))
-                network.wait(lambda: all(is_answered(client.read(tasks.TASKS, copy)) for copy in calls))
+                network.wait(lambda: all(has_declined(network.log("solver"), copy) for copy in calls))
 
         assert network.list_weights()[0] == first_weights
         assert len(set(network.list_weights())) == 3
@@ -153,6 +153,6 @@ def test_the_updated_owner_fetches_rescues_and_continues_its_tasks_and_no_copy_o
             assert {"solver", "verifier"} <= {payment.role for payment in client.read(tasks.TASKS, task_id).payments}
         for copy in calls:
             task = client.read(tasks.TASKS, copy)
-            assert (task.excluded, task.slashes) == ((account("//Solver"),), ())
+            assert task.status in ("pooled", "assigned"), "on runtime 8, a solver that has declined is asked again"
+            assert task.slashes == ()
             assert client.read(tasks.PROGRESS, copy) is None
-            assert f"0x{copy.hex()} are not tagged" in network.log("solver")

@@ -99,6 +99,10 @@ def forgetful_node(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
 
     own_read = results._CachedBlobs.read_blob
     monkeypatch.setattr(results._CachedBlobs, "read_blob", read_blob)
+    read_kept = results.read_kept  # the validators' copy has ended too
+    monkeypatch.setattr(
+        results, "read_kept", lambda client, task: None if is_state_deleted(task) else read_kept(client, task)
+    )
     notebook.wait_for(lambda: len(list(notebook.client.items(workers.KNOWLEDGE))) == 2)  # else no part is cut
 
 

@@ -235,7 +235,7 @@ def test_a_run_counts_the_probes_fee_but_not_as_its_tasks_payment(
     client: Client, signer: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     journal: Any = SimpleNamespace(
-        account=account("//Submitter"), entries=[], pending=[], fees=0, covers_fees=True, limit=TOKEN
+        account=account("//Submitter"), entries=[], pending=[], fees=0, covers_fees=True, has_storage=False, limit=TOKEN
     )
     entry: Any = SimpleNamespace(task=bytes(32), paying_call=None, sent_at=None)
     saved: list[object] = []
@@ -578,6 +578,7 @@ def test_a_worker_answers_no_invented_proof_dispute_or_demand(
     for segment, complaint in ((1, "another state's placement"), (2, "proofs.proofs")):
         placement = placement_name(disputes.DemandKey(task_id, segment), task.attempt, 0)
         demand = disputes.Demand(task.attempt, 0, account(OPERATOR), True, placement, 0, False, True)
+        liar.claim(disputes.DEBTORS, worker.account, placement)
         monkeypatch.setattr(client, "items", lambda _, demand=demand: [(key, demand)])
         with pytest.raises(BadAnswer, match=complaint):
             deliver(worker, client, task_id, task, store)
