@@ -150,7 +150,8 @@ def test_an_installation_leaves_other_programs_alone(python: Path, tmp_path: Pat
 
 def test_a_users_mypy_sees_the_type_of_every_exported_name(python: Path, clone: Path, tmp_path: Path) -> None:
     # Reading all the modules that these import would take half a minute.
-    homes = ",".join(["solvent", *{getattr(solvent, name).__module__ for name in solvent.__all__}])
+    defining = {getattr(solvent, name).__module__ for name in solvent.__all__}
+    homes = ",".join(["solvent", "solvent.ml.api.decorators", *defining])
     settings = tmp_path / "mypy.ini"
     settings.write_text(f"[mypy]\n[mypy-solvent.*]\nfollow_imports = skip\n[mypy-{homes}]\nfollow_imports = normal")
     lines = ["import solvent", *(f"reveal_type(solvent.{name})" for name in solvent.__all__), "solvent.Client(9944)"]
