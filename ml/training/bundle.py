@@ -14,7 +14,7 @@ import dataclasses
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,7 @@ import numpy as np
 from solvent.connection.blobs import root_of_file
 from solvent.formats.half_precision import find_halves, join_name, split_name
 from solvent.formats.model_format import PLAIN, ModelFormat, decode_format, read_format, with_format
+from solvent.formats.step_programs import check_steps, find_largest, hash_steps, map_steps
 from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
@@ -68,6 +69,7 @@ from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import DataSource, Field
+from solvent.runtime.vm.plan import StepPrograms
 
 DATA_FILE, TEST_FILE, SCALARS_FILE, RECORD_FILE = "data.safetensors", "test.safetensors", "scalars.bin", "bundle.task"
 FORMAT_FILE = "format.txt"
@@ -118,7 +120,10 @@ class ComparisonRecord:
 
 
 class BundleRecord(Record):
-    """A bundle's programs, as canonical bytes, and hyperparameters. A continued task has no ``init``."""
+    """A bundle's programs, as canonical bytes, and hyperparameters. A continued task has no ``init``.
+
+    ``train`` is one program, or several with their order (`solvent.formats.step_programs`).
+    """
 
     train: bytes
     init: bytes
@@ -136,7 +141,7 @@ class BundleRecord(Record):
 
 class ProgramForms(Record):
     """A float32 training program with and without padding (`solvent.ml.capture.passes.unpadding`); twice the same if
-    it cannot skip any."""
+    it cannot skip any. Each is stored as `BundleRecord.train` is."""
 
     padded: bytes
     unpadded: bytes
@@ -181,6 +186,21 @@ class Bundle:
             raise ArtifactError(
                 f"{folder} is not a compiled task; create one with `solvent task compile --out`: {error}"
             ) from None
+
+    @property
+    def programs(self) -> StepPrograms:
+        """Return the checked training programs, and which of them each of the bundle's steps runs."""
+        return check_steps(self.record.train)
+
+    @property
+    def program_root(self) -> bytes:
+        """Return what a task's spec names as its program."""
+        return hash_steps(self.record.train)
+
+    @property
+    def operations(self) -> int:
+        """Count the scalar operations of all the bundle's steps."""
+        return self.programs.count_operations(0, self.record.steps)
 
     def read(self, name: str) -> bytes:
         return (self.folder / name).read_bytes()
@@ -264,14 +284,14 @@ class Bundle:
     @cached_property
     def halves(self) -> dict[str, str]:
         """The formats of the weights that stay in half precision, by their plain names in the state."""
-        return find_halves(state_layout(check_bytes(self.record.train)))
+        return find_halves(state_layout(self.programs.first))
 
     def with_halves(self, formats: Formats) -> Bundle:
         """Return the bundle in which those of these weights that are frozen stay in half precision, and no others."""
         if formats == self.halves:
             return self
         wide = widen_record(self.record) if self.halves else self.record
-        frozen = find_untouched(check_bytes(wide.train))
+        frozen = find_untouched(check_steps(wide.train).first)
         record = narrow_record(wide, {name: suffix for name, suffix in formats.items() if name in frozen})
         return self if record == self.record else dataclasses.replace(self, record=record)
 
@@ -298,11 +318,11 @@ class Bundle:
     @property
     def without_reports(self) -> Bundle:
         """Return the bundle whose training program outputs only the loss (`solvent.ml.capture.passes.reports`)."""
-        if not list_reports(check_bytes(self.record.train)):
+        if not list_reports(self.programs.first):
             return self
         padding = self._list_paddings().index(self)
         forms = (paddings[padding] for paddings in self._list_orders())
-        return next((form for form in forms if not list_reports(check_bytes(form.record.train))), self)
+        return next((form for form in forms if not list_reports(form.programs.first)), self)
 
     @property
     def forms(self) -> list[Bundle]:
@@ -312,7 +332,7 @@ class Bundle:
     def with_program(self, root: bytes) -> Bundle:
         """Return the one of the `forms` whose training program has this root; else this bundle."""
         for form in self.forms:
-            if any(check_bytes(bundle.record.train).root == root for bundle in (form, form.with_halves({}))):
+            if form.program_root == root or form.with_halves({}).program_root == root:
                 return form
         return self
 
@@ -332,7 +352,7 @@ class Bundle:
         stored: ProgramForms = decode(path.read_bytes(), ProgramForms)
         programs = list(dict.fromkeys([stored.padded, stored.unpadded]))
         if self.halves:
-            programs = [encode(narrow_program(check_bytes(program), self.halves)) for program in programs]
+            programs = [_narrow_steps(program, frozenset(self.halves.items())) for program in programs]
         records = [replace(self.record, train=program) for program in programs]
         return [self if record == self.record else dataclasses.replace(self, record=record) for record in records]
 
@@ -374,10 +394,10 @@ class Bundle:
     @property
     def unpadding_note(self) -> str:
         """Return a note on what this form of the program saves; empty if it computes the padding."""
-        padded = self.padded.record.train
-        if padded == self.record.train:
+        padded = self.padded
+        if padded == self:
             return ""
-        saving = 1 - check_bytes(self.record.train).gas / check_bytes(padded).gas
+        saving = 1 - self.operations / padded.operations
         return f"Padding is skipped except in attention. That saves {saving:.0%} of the computation."
 
     @property
@@ -450,7 +470,7 @@ class Bundle:
             data_blob = root_of_file(self.data_file)
         return TaskSpec(
             salt=terms.salt,
-            program=check_bytes(record.train).root,
+            program=self.program_root,
             init_program=check_bytes(record.init).root if record.init else b"",
             base=terms.base,
             start=terms.start,
@@ -565,13 +585,13 @@ class Bundle:
         """Return the mean loss on the test set, or on ``batches`` of it, in training mode (with dropout).
 
         Only full batches count, and none whose loss is NaN for lack of labels. Fewer samples are repeated to fill one.
-        Returns None without a test set.
+        They run the most expensive program, which reads a whole batch. Returns None without a test set.
         """
         size, count = self.record.batch_size, self.record.test_samples
         if count == 0:
             return None
         record = self.matching(state).record
-        test, train = self._test_fields(), check_bytes(record.train)
+        test, train = self._test_fields(), find_largest(check_steps(record.train))
         executor, job = Executor(train, threads), standalone_job(train, record.scalar_names)
         scalars = np.frombuffer(self.scalars, "<f4", len(record.scalar_names))  # of the update, which is thrown away
         losses = []
@@ -585,7 +605,7 @@ class Bundle:
 
         Its frozen tensors are read-only, and share their memory.
         """
-        program = check_bytes(self.record.train)
+        program = self.programs.first
         frozen = find_untouched(program)
         zeros = np.zeros(max((kind.bytes for name, _, kind in program.state if name in frozen), default=0), np.uint8)
         zeros.flags.writeable = False
@@ -612,9 +632,8 @@ def narrow_record(record: BundleRecord, formats: Formats) -> BundleRecord:
     if not formats:
         return record
     init = encode(narrow_init(check_bytes(record.init), formats)) if record.init else b""
-    train, evaluation = (
-        encode(narrow_program(check_bytes(program), formats)) for program in (record.train, record.evaluation)
-    )
+    train = _narrow_steps(record.train, frozenset(formats.items()))
+    evaluation = encode(narrow_program(check_bytes(record.evaluation), formats))
     tensors = (
         ModelTensor(join_name(tensor.state, formats.get(tensor.state, "")), tensor.name)
         for tensor in record.model_tensors
@@ -622,11 +641,16 @@ def narrow_record(record: BundleRecord, formats: Formats) -> BundleRecord:
     return replace(record, train=train, init=init, evaluation=evaluation, model_tensors=tuple(tensors))
 
 
+@lru_cache(maxsize=6)  # each choice among a bundle's forms needs all six
+def _narrow_steps(train: bytes, formats: frozenset[tuple[str, str]]) -> bytes:
+    return map_steps(train, lambda program: narrow_program(program, dict(formats)))
+
+
 def widen_record(record: BundleRecord) -> BundleRecord:
     """Undo `narrow_record`."""
-    programs = record.train, record.init, record.evaluation
-    train, init, evaluation = (program and encode(widen_program(check_bytes(program))) for program in programs)
-    layout = state_layout(check_bytes(record.train))
+    train = map_steps(record.train, widen_program)
+    init, evaluation = (program and map_steps(program, widen_program) for program in (record.init, record.evaluation))
+    layout = state_layout(check_steps(record.train).first)
     tensors = (
         ModelTensor(split_name(tensor.state, *layout[tensor.state])[0], tensor.name) for tensor in record.model_tensors
     )

@@ -26,12 +26,12 @@ from solvent.ml.training.updates import choose_order
 from solvent.ml.training.weights.start_weights import Weights, describe_weights
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.required_version import UPLOADED_START
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
 from solvent.runtime.vm.gas import gas_units, step_time
 from solvent.runtime.vm.job import DataSource, Job
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.vm.schedule import prefers_recomputation, require_schedule
 
 OPERATIONS_PER_SECOND = 1e10
@@ -143,7 +143,7 @@ def time_step(bundle: Bundle, train: CheckedProgram, init: CheckedProgram) -> fl
     return sum(taken[1:]) / len(taken[1:])
 
 
-def local_job(bundle: Bundle, train: CheckedProgram, seed: int) -> tuple[Job, JobInputs]:
+def local_job(bundle: Bundle, train: CheckedProgram | StepPrograms, seed: int) -> tuple[Job, JobInputs]:
     """All steps of a task as one job, and what they read; weights and order follow from the seed."""
     record = bundle.record
     layout = samples_layout(record.fields, record.samples)
@@ -198,5 +198,5 @@ def run_locally(
 
 def read_inputs(bundle: Bundle) -> Inputs:
     """Return a bundle's samples, memory-mapped, and its scalars."""
-    _, inputs = local_job(bundle, check_bytes(bundle.record.train), 0)
+    _, inputs = local_job(bundle, bundle.programs, 0)
     return Inputs(inputs.arrays, inputs.table)

@@ -6,12 +6,14 @@ One program is stored as its own encoding. Several are a `PackedPlan`, which no 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 
 from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.errors import CodecError, ProgramError
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import CheckedProgram
-from solvent.runtime.vm.plan import MAX_ORDER, MAX_PROGRAMS, StepPrograms, join_programs
+from solvent.runtime.vm.plan import MAX_ORDER, MAX_PROGRAMS, StepPlan, StepPrograms, compute_plan_root, join_programs
 from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES, Program
 
 MAX_PACKED_BYTES = MAX_PROGRAMS * MAX_EXACT_PROGRAM_BYTES + 2 * MAX_ORDER
@@ -36,9 +38,14 @@ def pack_steps(programs: Sequence[bytes], order: bytes) -> bytes:
     return encode(PackedPlan(tuple(used), bytes(positions[index] for index in order)))
 
 
+def is_plan(data: bytes) -> bool:
+    """Return whether a stored form has several programs."""
+    return data.startswith(_PREFIX)
+
+
 def unpack_steps(data: bytes) -> PackedPlan:
     """Undo `pack_steps`, without checking the programs. Raises `ProgramError`."""
-    if not data.startswith(_PREFIX):
+    if not is_plan(data):
         return PackedPlan((data,), b"\0")
     try:
         packed: PackedPlan = decode(data, PackedPlan, max_bytes=MAX_PACKED_BYTES)
@@ -51,12 +58,35 @@ def unpack_steps(data: bytes) -> PackedPlan:
 
 def check_steps(data: bytes) -> StepPrograms:
     """Return the checked programs behind their stored form. Raises `ProgramError`."""
+    return _check_plan(data) if is_plan(data) else StepPrograms((check_bytes(data),))
+
+
+@lru_cache(maxsize=2)  # eight large programs overflow the cache of `check_bytes`, and would evict each other in turn
+def _check_plan(data: bytes) -> StepPrograms:
     packed = unpack_steps(data)
-    programs = tuple(check_bytes(program) for program in packed.programs)
-    return StepPrograms(programs) if len(programs) == 1 else join_programs(programs, packed.order)
+    return join_programs([check_bytes(program) for program in packed.programs], packed.order)
+
+
+def hash_steps(data: bytes) -> bytes:
+    """Return `StepPrograms.root` of a stored form, without the cost of checking it. Raises `ProgramError`."""
+    packed = unpack_steps(data)
+    roots = tuple(hash_tagged(b"solvent:program", program) for program in packed.programs)
+    return compute_plan_root(StepPlan(roots, packed.order)) if is_plan(data) else roots[0]
+
+
+def cut_steps(data: bytes, steps: range) -> bytes:
+    """Return the stored form whose steps from 0 on run the programs of these global ``steps``."""
+    packed = unpack_steps(data)
+    period = len(packed.order)
+    return pack_steps(packed.programs, bytes(packed.order[step % period] for step in steps[:period]))
 
 
 def map_steps(data: bytes, rewrite: Callable[[CheckedProgram], Program]) -> bytes:
     """Return the stored form in which each program is rewritten."""
     steps = check_steps(data)
     return pack_steps([encode(rewrite(program)) for program in steps.programs], steps.order)
+
+
+def find_largest(steps: StepPrograms) -> CheckedProgram:
+    """Return the program with the most gas."""
+    return max(steps.programs, key=lambda program: program.gas)
