@@ -14,9 +14,14 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.ml.adversaries.verifiers import VerifierStrategy
 from solvent.runtime.codec import Record, replace
+from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, proofs, system, tasks, treasury, workers
+from solvent.runtime.pallets.proofs.reporting import on_verifier_lost
+from solvent.runtime.pallets.proofs.sampling import take_share
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENTS
+from solvent.runtime.pallets.proofs.storage import NoOpenShare
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.state import State
 
 pytestmark = pytest.mark.extended
 
@@ -174,6 +179,22 @@ def test_a_sample_must_match_its_commitment() -> None:
         assert market.chain.dry_run(who, due) is None
         assert [one.ok for one in market.step([(who, due)]) if one.who == who] == [True]
         assert market.chain.dry_run(who, proofs.TakeShare(task, bytes(32))).code == "NoOpenShare"
+
+
+def test_a_verifier_that_has_lost_cannot_take_a_share_and_so_leave_for_a_fine() -> None:
+    with open_market() as market:
+        task = market.submit(SUBMITTER, FULL)
+        leaver = first_drawn(market, task)
+        for name in VERIFIERS[:3]:
+            market.set_conduct(name, filter=without(proofs.AcceptAudit if name == leaver else proofs.TakeShare))
+        loser = next(name for name in VERIFIERS if name != leaver)
+        take = proofs.TakeShare(task, bytes(32))
+        market.run(lambda: market.chain.dry_run(loser, take) is None)
+        market.run(lambda: proofs.is_share_offered(proofs.AUDITS.get(market.state, task)))
+        ctx = Context(State(market.state), market.number, market.clock, b"", b"")
+        on_verifier_lost(ctx, task, account(loser), 1, account(SUBMITTER), by_silence=True)
+        with pytest.raises(NoOpenShare, match="has lost a dispute"):
+            take_share(ctx, account(loser), take)
 
 
 def test_a_private_task_is_fully_audited_by_its_readers() -> None:

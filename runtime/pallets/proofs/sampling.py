@@ -16,6 +16,7 @@ from solvent.runtime.pallets.proofs.board import (
     weigh_share,
 )
 from solvent.runtime.pallets.proofs.events import AuditOpened, WitnessOpened
+from solvent.runtime.pallets.proofs.lost_disputes import LOSSES, LossKey
 from solvent.runtime.pallets.proofs.overdue import drop_unstaked
 from solvent.runtime.pallets.proofs.rewards import pay_pot_for
 from solvent.runtime.pallets.proofs.shares import checked_segments, count_shares, list_open_shares
@@ -112,6 +113,9 @@ def take_share(ctx: Context, origin: AccountId, args: TakeShare) -> None:
         raise NoOpenShare("the proof has no share for which a draw has failed, or it is being disputed")
     if any(is_doubted(ctx.state, args.task, board, index) for is_doubted in IS_DOUBTED):
         raise NoOpenShare("the bets on this verifier's witness are not decided yet")
+    # A new deadline would let it leave for a fine, before it is slashed.
+    if LOSSES.contains(ctx.state, LossKey(task=args.task, attempt=board.attempt, loser=origin)):
+        raise NoOpenShare("this verifier has lost a dispute about the proof")
     lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
     staked = workers.locked(ctx.state, origin, args.task) or lock.stake * count_shares(task.spec, audit)  # `overdue`
     stake = staked + lock.stake
