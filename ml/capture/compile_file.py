@@ -12,7 +12,7 @@ import json
 import sys
 import warnings
 from collections.abc import Callable, Mapping
-from contextlib import ExitStack, nullcontext
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -40,6 +40,7 @@ from solvent.ml.patching import assigning
 from solvent.ml.progress import reporting
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.samples.table_header import AmbiguousHeader
+from solvent.ml.training.program_limit import ProgramLimit, get_program_limit, limiting_programs
 from solvent.ml.training.weights.weight_cache import cache_folder
 from solvent.runtime.errors import SolventError
 
@@ -71,7 +72,7 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
     constants = {name: value for name, value in (figures or {}).items() if name.isupper()}
     options = {name: value for name, value in (figures or {}).items() if not name.isupper()}
     on_warning = on_warning or partial(warn, str(path))
-    with choosing_options(options), ExitStack() as wrappers:
+    with choosing_options(options), _limiting_for(shards), ExitStack() as wrappers:
         seen = wrappers.enter_context(disabling_wrappers())
         seen.is_script = as_script
         if path.suffix in SUFFIXES:
@@ -101,8 +102,12 @@ def capture_names(
     read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None,
 ) -> None:
     """Write the bundle of a task file's settings, as `from_settings` reads them. Raises as `capture_file` does."""
-    with disabling_wrappers():
+    with disabling_wrappers(), _limiting_for(shards):
         compile_task(from_settings(names, beside, steps, batch_size, read_built), folder, shards)
+
+
+def _limiting_for(shards: int) -> AbstractContextManager[None]:
+    return limiting_programs(ProgramLimit.SHARDS if shards > 1 else get_program_limit())
 
 
 def _show_warning(show: Callable[..., None], message: Warning | str, *details: Any, **options: Any) -> None:
@@ -120,6 +125,7 @@ def _parse_arguments() -> argparse.Namespace:
     parser.add_argument("--steps", type=int)
     parser.add_argument("--batch-size", type=int)
     parser.add_argument("--shards", type=int, default=1)
+    parser.add_argument("--program-limit", type=ProgramLimit, choices=list(ProgramLimit), default=ProgramLimit.NONE)
     parser.add_argument("--threads", type=int)
     parser.add_argument("--set", metavar="NAME=VALUE", action="append", default=[], dest="figures")
     parser.add_argument(
@@ -149,6 +155,7 @@ def main() -> None:
         with reporting(report_to_parent) if arguments.report_progress else nullcontext(), ExitStack() as stack:
             stack.enter_context(assigning(warnings, showwarning=partial(_show_warning, warnings.showwarning)))
             stack.enter_context(using_threads(arguments.threads))
+            stack.enter_context(limiting_programs(arguments.program_limit))
             if arguments.for_verification:
                 stack.enter_context(standing_in(StandIn()))
             if arguments.guard:

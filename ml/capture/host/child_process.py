@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, NoReturn
 
 from solvent.ml import training
 from solvent.ml.progress import Advance, Progress, stage
+from solvent.ml.training.program_limit import get_program_limit
 from solvent.runtime.codec import decode, encode
 
 if TYPE_CHECKING:
@@ -53,6 +54,7 @@ def run_capture(file: Path, arguments: Sequence[str]) -> str | None:
     if sys.platform == "win32":  # where a child inherits no descriptors
         return "task files do not compile on Windows: use WSL2 or Docker"
     command = [sys.executable, "-m", "solvent.ml.capture.compile_file", str(file), *arguments, "--report-progress"]
+    command += ["--program-limit", get_program_limit()]
     if guarded := GUARDED_FOLDER.get():
         command += ["--guard", str(guarded)]
     paths = [str(Path(__file__).parents[4]), os.environ.get("PYTHONPATH", "")]
