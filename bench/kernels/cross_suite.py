@@ -21,7 +21,7 @@ from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.passes.int8 import with_int8
 from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.exact import selftest
-from solvent.ml.exact.backend import Array, Backend, Machine, Placement
+from solvent.ml.exact.backend import Array, Backend, Machine, Placed, Placement
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.kernels import CpuBackend, PlacedInstructions, ffi
 from solvent.ml.exact.shortcuts import append_fast_step
@@ -90,6 +90,9 @@ class Recorder:
             case = Case(self.title, *_spread(placement, types))
         self.cases.append(case)
         return RecordedMachine(self.backend.open(placement, types), case)
+
+    def open_together(self, programs: Sequence[Placed]) -> Sequence[RecordedMachine]:
+        raise NotImplementedError("a case is replayed in memory of its own")
 
 
 def _spread(placement: Placement, types: Sequence[TensorType]) -> tuple[Placement, list[Action]]:

@@ -160,7 +160,7 @@ class MispackingRunner(StepRunner):
     """A runner that replaces the state after one step with another than it computed. Mutable, as its base."""
 
     def __init__(self, honest: StepRunner, step: int) -> None:
-        super().__init__(honest.checked, honest.job, honest.inputs, executor=honest.executor)
+        super().__init__(honest.steps, honest.job, honest.inputs, executor=honest.executor)
         self.wrong_step = step
 
     def advance(self, number: int) -> dict[str, np.ndarray]:

@@ -121,7 +121,7 @@ def _measure(bundle: Bundle, cluster: Cluster, progress: Progress) -> list[Updat
     spread = cluster.allocation(bytes(32)).wrap(alone, checkpoints)
     alone.load(start)
     spread.load(start)
-    keeper = RootKeeper(find_untouched(alone.checked))
+    keeper = RootKeeper(find_untouched(alone.steps.first))
 
     def read_dask_seconds() -> tuple[float, float]:
         return sum(cluster.client.run(time.process_time).values()), cluster.client.run_on_scheduler(time.process_time)

@@ -72,7 +72,7 @@ class MiscountingRunner(FaultyRunner):
     """Runs an init program, and gets the last multiplication of the last tensor wrong. Mutable."""
 
     def __init__(self, honest: StepRunner) -> None:
-        checked = honest.checked
+        checked = honest.steps.first
         super().__init__(honest, honest.job.first_step, checked.value_of(len(checked.program.nodes) - 1, 0))
         self._resident: State = {}
 
@@ -189,7 +189,7 @@ class EndingRunner(StepRunner):
     """
 
     def __init__(self, honest: StepRunner, store: CheckpointStore, ends_after: int) -> None:
-        super().__init__(honest.checked, honest.job, honest.inputs, executor=honest.executor)
+        super().__init__(honest.steps, honest.job, honest.inputs, executor=honest.executor)
         self._store, self._roots, self._ends_after = store, store.roots(), ends_after
         self._end: Tensors | None = None
 

@@ -196,4 +196,4 @@ def _run_job(runner: StepRunner, job: Job, start: Tensors, on_step: StepListener
     runner.load(start)
     for step in range(job.first_step, job.first_step + job.steps):
         on_step(runner.advance(step))
-    return runner.state(keep_unchanged(runner.checked, start, job.steps))
+    return runner.state(keep_unchanged(runner.steps.first, start, job.steps))

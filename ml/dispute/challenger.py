@@ -40,7 +40,7 @@ class Challenger:
         return None if position is None else Select(position)
 
     def _select_element(self, game: Game) -> Move | None:
-        size = ITEM_BYTES[self.tracer.checked.values[game.value].dtype]
+        size = ITEM_BYTES[self.tracer.program_at(game.step).values[game.value].dtype]
         byte = _first_difference(game.chunk, self.tracer.value_chunk(game.step, game.value, game.cursor.index))
         return None if byte is None else SelectElement(byte // size)
 

@@ -71,7 +71,7 @@ class Defender:
         """Return the registers around the group. The first starts from constants; a sole one ends in the element."""
         at = (game.step, game.value, game.element)
         operands = tuple(self.tracer.operands(*at, game.group))
-        if recipe_of(game, self.tracer.checked).groups == 1:
+        if recipe_of(game, self.tracer.program_at(game.step)).groups == 1:
             return PostGroup(b"", (), b"", operands)
         registers = self.tracer.registers(*at)
         after = registers[game.group].to_bytes()
@@ -81,7 +81,7 @@ class Defender:
         return PostGroup(registers[game.group - 1].to_bytes(), path, after, operands)
 
     def _opening(self, game: Game) -> Move:
-        address, dtype = operand_address(game, self.tracer.checked)
+        address, dtype = operand_address(game, self.tracer.program_at(game.step))
         chunk = address.element * ITEM_BYTES[dtype] // CHUNK_BYTES
         if address.space == "value":
             data = self.tracer.value_chunk(game.step, address.tensor, chunk)
@@ -98,6 +98,6 @@ class Defender:
         return OpenOperand(data, tensor.path(chunk), tensor.root, path)
 
     def _pack_opening(self, game: Game) -> Move:
-        tree, value = self.trees.step(game.step), self.tracer.checked.state[game.cursor.index][1]
+        tree, value = self.trees.step(game.step), self.tracer.program_at(game.step).state[game.cursor.index][1]
         assert game.cursor.level is Level.STATE
         return OpenValue(tree.node(0, value), tree.path(value))

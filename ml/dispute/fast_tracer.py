@@ -24,7 +24,7 @@ from solvent.ml.dispute.recomputed import RecomputedValues
 from solvent.ml.dispute.scratch import Kept, Records
 from solvent.ml.dispute.tracer import Buffer, ElementTrace
 from solvent.ml.exact.backend import DTYPES
-from solvent.ml.exact.executor import Overwrite, Step, StepResult
+from solvent.ml.exact.executor import Executor, Overwrite, Step, StepResult
 from solvent.ml.training.datasets.data import build_data_top, data_tree_of
 from solvent.ml.training.hashing import compute_state_root, hash_tensors, join_roots, tensor_content, view_content
 from solvent.ml.training.large_arrays import find_read_only_mapping
@@ -72,10 +72,10 @@ class ExecutorTracer(ElementTracer):
     """Replays a segment on the kernels. Mutable: it caches its results."""
 
     def __init__(self, runner: StepRunner, job: Job, start: State) -> None:
-        super().__init__(runner.checked, job)
+        super().__init__(runner.steps, job)
         self.runner = runner
-        self._recomputes = runner.executor.schedule is not None
-        self._untouched = find_untouched(runner.checked)
+        self._keeps_one_state = any(executor.schedule is not None for executor in runner.executor.executors)
+        self._untouched = find_untouched(runner.steps.first)
         self._start = dict(start)
         for name in self._untouched:
             if start[name].flags.writeable:  # the executor copies no read-only tensor, and all states then share it
@@ -98,7 +98,7 @@ class ExecutorTracer(ElementTracer):
         self._latest = {}
         self._recomputed = {}
         self.runner.forget_order()
-        start_state = self.checked.start_state
+        start_state = self.steps.first.start_state
         in_memory = [entry for entry in start_state if find_read_only_mapping(self._start[entry[0]]) is None]
         if in_memory and not self._is_start_stored:
             kept = self.scratch.offer([view_content(self._start[name]) for name, _, _ in in_memory])
@@ -113,8 +113,8 @@ class ExecutorTracer(ElementTracer):
 
     def _replay_segment(self) -> Sequence[bytes]:
         """Return the states' roots, and take the snapshots."""
-        state_bytes = sum(kind.bytes for _, _, kind in self.checked.state)
-        snapshots = 0 if self._recomputes else min(SNAPSHOT_BYTES // max(state_bytes, 1), MAX_SNAPSHOTS)
+        state_bytes = sum(kind.bytes for _, _, kind in self.steps.first.state)
+        snapshots = 0 if self._keeps_one_state else min(SNAPSHOT_BYTES // max(state_bytes, 1), MAX_SNAPSHOTS)
         stride = -(-self.job.steps // (snapshots + 1))
         frozen = {name: self._start[name] for name in self._untouched}
         frozen_roots = hash_tensors(frozen)
@@ -146,19 +146,19 @@ class ExecutorTracer(ElementTracer):
         if step in self._latest:
             return self._latest[step]
         if (values := self._find_values(step + 1)) is not None:
-            return _pick_tensors(self.checked.start_state, values)
+            return _pick_tensors(self.steps.first.start_state, values)
         if (values := self._find_values(step)) is not None:
-            packed = _pick_tensors(self.checked.state, values)
+            packed = _pick_tensors(self.program_at(step).state, values)
             if compute_state_root(packed) == self.state_roots()[step]:  # a cheat's runner may leave another
                 return packed
         if step in self._snapshots:
-            return _view_tensors(self.checked.state, self._snapshots[step]())
+            return _view_tensors(self.steps.first.state, self._snapshots[step]())
 
         nearest = max(known for known in (0, *self._snapshots, *self._latest) if known < step)
         self.runner.load(self.state(nearest))
         for later in range(nearest, step):
             self.runner.advance(self.job.first_step + later)
-        if not self._recomputes:
+        if not self._keeps_one_state:
             return self.runner.state()
         self._latest = {}
         self._states = {}
@@ -200,28 +200,34 @@ class ExecutorTracer(ElementTracer):
         self._states = {}
 
     def value_roots(self, step: int) -> Sequence[bytes]:
-        return self._recompute(step).compute_roots() if self._recomputes else super().value_roots(step)
+        return self._recompute(step).compute_roots() if self._recomputes(step) else super().value_roots(step)
 
     def value_tree(self, step: int, value: int) -> Tree:
-        if self._recomputes:
+        if self._recomputes(step):
             return self._recompute(step).build_tree(value, self.scratch)
         return super().value_tree(step, value)
 
     def value_chunk(self, step: int, value: int, index: int) -> bytes:
-        if self._recomputes:
+        if self._recomputes(step):
             return self._recompute(step).read_chunk(value, index)
         return super().value_chunk(step, value, index)
 
     def load_operands(self, step: int, recipe: Recipe) -> Load:
-        if not self._recomputes:
+        if not self._recomputes(step):
             return super().load_operands(step, recipe)
         values = self._recompute(step).load_operands(recipe)
         return lambda address: values(address) if address.space == "value" else self.load(step, address)
 
+    def _recomputes(self, step: int) -> bool:
+        return self._get_executor(step).schedule is not None
+
+    def _get_executor(self, step: int) -> Executor:
+        return self.runner.executor.at(self.job.first_step + step - 1)
+
     def _recompute(self, step: int) -> RecomputedValues:
         if step not in self._recomputed:
             described = self.runner.describe(self.state(step - 1), self.job.first_step + step - 1)
-            self._recomputed = {step: RecomputedValues(self.runner.executor, described)}
+            self._recomputed = {step: RecomputedValues(self._get_executor(step), described)}
         return self._recomputed[step]
 
     def sample_tree(self) -> Tree:
@@ -238,13 +244,13 @@ class ExecutorTracer(ElementTracer):
 
     def load(self, step: int, address: Address) -> int:
         if address.space == "value":
-            dtype = self.checked.values[address.tensor].dtype
-            if not self._recomputes:
+            dtype = self.program_at(step).values[address.tensor].dtype
+            if not self._recomputes(step):
                 return read_element(self.step_values(step)[address.tensor], dtype, address.element)
             chunk, within = divmod(address.element, CHUNK_BYTES // ITEM_BYTES[dtype])
             return read_element(self.value_chunk(step, address.tensor, chunk), dtype, within)
         if address.space == "state":
-            _, _, kind = self.checked.start_state[address.tensor]
+            _, _, kind = self.steps.first.start_state[address.tensor]
             return read_element(self.state_values(step - 1)[address.tensor], kind.dtype, address.element)
         if address.space == "scalars":
             return read_element(self.scalar_table(), "f32", address.element)
@@ -285,9 +291,11 @@ class FaultyRunner(StepRunner):
     """
 
     def __init__(self, honest: StepRunner, faulty_step: int, value: int | None = None, flip: int = 1 << 21) -> None:
-        super().__init__(honest.checked, honest.job, honest.inputs, executor=honest.executor)
+        super().__init__(honest.steps, honest.job, honest.inputs, executor=honest.executor)
         self.faulty_step = faulty_step
-        self.value = first_layer_gradient(honest.checked) if value is None else value
+        self.checked = honest.steps.at(faulty_step)
+        """The program of the faulty step, whose numbers name ``value``."""
+        self.value = first_layer_gradient(self.checked) if value is None else value
         self._is_gradient = value is None
         self.flip = flip
         self.fault: Fault | None = None
@@ -295,8 +303,9 @@ class FaultyRunner(StepRunner):
     def advance(self, number: int) -> dict[str, np.ndarray]:
         if number != self.faulty_step:
             return super().advance(number)
-        if self.executor.schedule is not None:
-            return self.executor.complete(self.describe(self.state(), number))
+        executor = self.executor.at(number)
+        if executor.schedule is not None:
+            return executor.complete(self.describe(self.state(), number))
         result = self.step(self.state(), number)
         self.load(result.state)
         return result.metrics
@@ -305,7 +314,7 @@ class FaultyRunner(StepRunner):
         honest = super().describe(state, number)
         if number != self.faulty_step:
             return honest
-        values, dtype = RecomputedValues(self.executor, honest), self.checked.values[self.value].dtype
+        values, dtype = RecomputedValues(self.executor.at(number), honest), self.checked.values[self.value].dtype
         if values.source[self.value] != self.value:
             raise ValueError(f"value {self.value} is a reshape of value {values.source[self.value]}; corrupt that one")
         if self.fault is None:

@@ -18,6 +18,7 @@ from solvent.runtime.vm.instructions import Address
 from solvent.runtime.vm.interpreter import load_group
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.opcodes import Registers
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.vm.types import Scalar, read_element, write_element
 
 
@@ -71,12 +72,15 @@ class Inputs:
 class ReferenceTracer(ElementTracer):
     """Replays a segment element by element. ``fault`` makes it a cheat."""
 
-    def __init__(self, checked: CheckedProgram, job: Job, inputs: Inputs, fault: Fault | None = None) -> None:
-        super().__init__(checked, job)
+    def __init__(
+        self, steps: StepPrograms | CheckedProgram, job: Job, inputs: Inputs, fault: Fault | None = None
+    ) -> None:
+        super().__init__(steps, job)
         self.inputs = inputs
         self.fault = fault
         self._values: dict[int, list[bytes]] = {}
-        self._states: dict[int, list[bytes]] = {0: [bytes(inputs.state[name]) for name, _, _ in checked.start_state]}
+        start = [bytes(inputs.state[name]) for name, _, _ in self.steps.first.start_state]
+        self._states: dict[int, list[bytes]] = {0: start}
         self._sample_tree: Tree | None = None
         self._current: list[bytearray] = []
         for step in range(1, job.steps + 1):
@@ -106,9 +110,10 @@ class ReferenceTracer(ElementTracer):
     def load(self, step: int, address: Address) -> int:
         if address.space == "value":
             values = self._values.get(step, self._current)
-            return read_element(values[address.tensor], self.checked.values[address.tensor].dtype, address.element)
+            dtype = self.program_at(step).values[address.tensor].dtype
+            return read_element(values[address.tensor], dtype, address.element)
         if address.space == "state":
-            dtype = self.checked.start_state[address.tensor][2].dtype
+            dtype = self.steps.first.start_state[address.tensor][2].dtype
             return read_element(self._states[step - 1][address.tensor], dtype, address.element)
         if address.space == "scalars":
             return read_element(self.inputs.scalars, "f32", address.element)
@@ -141,21 +146,22 @@ class ReferenceTracer(ElementTracer):
         return ElementTrace(tuple(registers), tuple(operands))
 
     def _state_root(self, step: int) -> bytes:
-        tensors = zip(self.checked.state, self._states[step], strict=True)
+        tensors = zip(self.steps.first.state, self._states[step], strict=True)
         return state_tree((name, kind.dtype, kind.shape, tensor_root(data)) for (name, _, kind), data in tensors).root
 
     def _run_step(self, step: int) -> None:
         """Compute every element of every value in program order, then pack the next state."""
+        program = self.program_at(step)
         self._current = []
-        for value, kind in enumerate(self.checked.values):
+        for value, kind in enumerate(program.values):
             data = bytearray()
             self._current.append(data)
             for element in range(kind.elements):
                 data += write_element(self.registers(step, value, element)[-1][0].bits, kind.dtype)
         self._values[step] = [bytes(data) for data in self._current]
-        state = [bytearray(self._values[step][value]) for _, value, _ in self.checked.state]
+        state = [bytearray(self._values[step][value]) for _, value, _ in program.state]
         if isinstance(self.fault, WrongPack) and self.fault.step == step:
-            dtype = self.checked.state[self.fault.tensor][2].dtype
+            dtype = program.state[self.fault.tensor][2].dtype
             bits = read_element(state[self.fault.tensor], dtype, self.fault.element) ^ self.fault.flip
             size = len(write_element(bits, dtype))
             state[self.fault.tensor][self.fault.element * size : (self.fault.element + 1) * size] = write_element(

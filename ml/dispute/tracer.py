@@ -24,6 +24,7 @@ from solvent.runtime.vm.instructions import Address, Recipe
 from solvent.runtime.vm.interpreter import GroupResult, load_group
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.opcodes import Registers
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.vm.recipes import element_recipe
 
 SHORT_GROUPS = 16
@@ -33,15 +34,21 @@ SHORT_GROUPS = 16
 class Tracer(Protocol):
     """One party's replay of one segment. Answers must not change while a game is played."""
 
-    checked: CheckedProgram
+    steps: StepPrograms
     job: Job
     scratch: Scratch
+
+    def program_at(self, step: int) -> CheckedProgram:
+        """Return the program of step ``step`` (from 1), whose numbers name that step's values."""
 
     def state_roots(self) -> Sequence[bytes]:
         """Roots of the states s_0 .. s_n of the segment; s_0 is the job's start."""
 
     def state_values(self, step: int) -> Sequence[Buffer]:
-        """Return the tensors of the state after ``step`` steps, as ``checked.state`` lists them, or ``start_state``."""
+        """Return the tensors of the state after ``step`` steps, as a program's ``state`` lists them.
+
+        Those of state 0 are as its ``start_state`` lists them.
+        """
 
     def value_roots(self, step: int) -> Sequence[bytes]:
         """Return the root of every value of step ``step`` (from 1) by its number in the program, inputs first."""
@@ -82,12 +89,21 @@ class ElementTracer(ABC):
     A cheat overrides `run_element` to hand out the registers or operands of a run that never happened.
     """
 
-    def __init__(self, checked: CheckedProgram, job: Job) -> None:
-        self.checked = checked
+    def __init__(self, steps: StepPrograms | CheckedProgram, job: Job) -> None:
+        self.steps = steps if isinstance(steps, StepPrograms) else StepPrograms((steps,))
         self.job = job
         self.scratch = Scratch()
         """A worker replaces it with that of the task, before the first move."""
         self._element_traces: dict[tuple[int, int, int], ElementTrace] = {}
+
+    @property
+    def checked(self) -> CheckedProgram:
+        """The program of a job that has only one. Otherwise see `program_at`."""
+        (program,) = self.steps.programs
+        return program
+
+    def program_at(self, step: int) -> CheckedProgram:
+        return self.steps.at(self.job.first_step + step - 1)
 
     @abstractmethod
     def load(self, step: int, address: Address) -> int:
@@ -111,7 +127,7 @@ class ElementTracer(ABC):
         return lambda address: self.load(step, address)
 
     def recipe(self, step: int, value: int, element: int) -> Recipe:
-        return element_recipe(self.checked, self.job, self.job.first_step + step - 1, value, element)
+        return element_recipe(self.program_at(step), self.job, self.job.first_step + step - 1, value, element)
 
     def run_element(self, step: int, value: int, element: int) -> ElementTrace:
         """Run a recipe group by group."""
@@ -169,7 +185,8 @@ class Trees:
         """Return the tensors of the state after ``step`` steps."""
 
         def build() -> Tree:
-            layout = self.tracer.checked.state if step else self.tracer.checked.start_state
+            program = self.tracer.steps.first
+            layout = program.state if step else program.start_state
             tensors = zip(layout, self.tracer.state_values(step), strict=True)
             leaves = (state_leaf(name, kind.dtype, kind.shape, tensor_root(data)) for (name, _, kind), data in tensors)
             return self._store(leaves)

@@ -157,6 +157,13 @@ class Backend(Protocol):
     def open(self, placement: Placement, types: Sequence[TensorType]) -> Machine:
         """Allocate a placement's memory and run its ``once`` instructions. Values beyond ``types`` are scratch."""
 
+    def open_together(self, programs: Sequence[Placed]) -> Sequence[Machine]:
+        """Open programs with the same inputs at the same offsets, in the memory that the largest of them needs.
+
+        They share those inputs. To write or run one machine destroys all other values of the others, except for the
+        results of ``once``, which each machine restores.
+        """
+
 
 @runtime_checkable
 class GpuBackend(Backend, Protocol):
@@ -218,3 +225,7 @@ class Placement:
         offset = self.size
         self.size += aligned(byte_count)
         return offset
+
+
+Placed = tuple[Placement, Sequence[TensorType]]
+"""What `Backend.open` takes."""

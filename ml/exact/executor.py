@@ -17,6 +17,7 @@ Then `trace` shows values while they are computed. A GPU follows a faster form o
 
 from __future__ import annotations
 
+import operator
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
@@ -26,7 +27,17 @@ from typing import NamedTuple
 import numpy as np
 
 from solvent.ml.exact import selftest
-from solvent.ml.exact.backend import DTYPES, Array, Backend, DeviceError, GpuBackend, Placement, copy_array
+from solvent.ml.exact.backend import (
+    DTYPES,
+    Array,
+    Backend,
+    DeviceError,
+    GpuBackend,
+    Machine,
+    Placed,
+    Placement,
+    copy_array,
+)
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.gpu_step import unroll_for_gpu
 from solvent.ml.exact.host_memory import HostMemory
@@ -41,7 +52,6 @@ from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.philox import key_words
 from solvent.runtime.vm.schedule import Schedule, find_read_only, find_schedule, prefers_recomputation
-from solvent.runtime.vm.types import TensorType
 
 Arrays = Mapping[str, Array]
 Patch = Callable[[int, Array], None]
@@ -105,9 +115,8 @@ class Executor:
         self.schedule = find_schedule(checked) if wanted is True else wanted or None
         self.backend = backend or open_backend(threads=threads)
         selftest.check(self.backend)
-        self._instructions = [build_instruction(checked, node) for node in range(len(checked.program.nodes))]
-        self._lock = threading.Lock()
-        self._compact: _PlacedProgram | None = None
+        self._code = _Code(checked, self.schedule)
+        self._residence = _Residence([self._code], self.backend)
         self._open: _PlacedProgram | None = None
 
     # -- Resident ---------------------------------------------------------------------------------------------------
@@ -115,7 +124,7 @@ class Executor:
     def load(self, state: Arrays) -> None:
         """Copy a start state in; it must hold exactly the tensors that the program reads."""
         with self._exclusive():
-            self._resident().load_state(state)
+            self._residence.get_current().load_state(state)
 
     def advance(self, job: Job, step: int, batch: Arrays, scalars: Sequence[float] | Array) -> dict[str, Array]:
         """Execute the step of global number ``step`` on the resident state; returns copies of the metrics.
@@ -134,7 +143,8 @@ class Executor:
         A read-only array in ``room`` is returned as it is, so callers can skip copying unchanged tensors.
         """
         with self._exclusive():
-            return self._resident().state(self._resident().homes, room)
+            placed = self._residence.get_current()
+            return placed.state(placed.homes, room)
 
     def view_state(self, room: Arrays | None = None) -> dict[str, Array]:
         """Return what `state` does, without a copy if the state is in this process's memory.
@@ -142,17 +152,16 @@ class Executor:
         The arrays must not be changed, and are valid only until the executor's next call.
         """
         with self._exclusive():
-            return self._resident().view_state(room)
+            return self._residence.get_current().view_state(room)
 
     def compute_placement(self) -> Placement:
         """Return the memory plan of resident steps, without allocating it. A GPU may choose a larger one."""
-        if self.schedule is not None:
-            return self._unroll(self.schedule).placement
-        return place_compactly(self.checked, leave_out_masked(self.checked, self._instructions))
+        return self._code.unroll(self.schedule).placement
 
     def release(self) -> None:
         """Free the buffers, and with them the resident state. The next call allocates them again."""
-        self._compact = self._open = None
+        self._residence.release()
+        self._open = None
 
     def release_values(self) -> None:
         """Free the buffers of `run_step` with ``keep_values`` or a patch. The resident state stays."""
@@ -177,7 +186,7 @@ class Executor:
             placed.load_step(job, batch, scalars)
             placed.execute(step, patch)
             values = [placed.machine.read(value) for value in range(len(self.checked.values))] if keep_values else None
-            homes = placed.homes if placed is self._compact else placed.outputs
+            homes = placed.outputs if placed is self._open else placed.homes
             return StepResult(placed.state(homes), placed.metrics(), values)
 
     # -- Traces, of an executor that has a schedule -------------------------------------------------------------------
@@ -202,35 +211,18 @@ class Executor:
             return placed.metrics()
 
     def _resident(self) -> _PlacedProgram:
-        if self._compact is None and self.schedule is not None:
-            self._compact = self._open_scheduled(self.schedule)
-        if self._compact is None:
-            self._compact = _PlacedProgram(self.checked, self.compute_placement(), self.backend)
-        return self._compact
-
-    def _open_scheduled(self, schedule: Schedule) -> _ScheduledProgram:
-        if isinstance(self.backend, GpuBackend) and not isinstance(schedule, WideSchedule):
-            with suppress(DeviceError):  # the memory may be gone by now. Any other failure recurs below
-                if wide := self.backend.choose_schedule(self.checked, schedule):
-                    return _ScheduledProgram(self.checked, wide, self._unroll(wide), self.backend)
-        return _ScheduledProgram(self.checked, schedule, self._unroll(schedule), self.backend)
-
-    def _unroll(self, schedule: Schedule) -> Unrolled:
-        if isinstance(schedule, WideSchedule):
-            return unroll_for_gpu(self.checked, schedule, self._instructions)
-        unrolled = unroll(self.checked, schedule, self._instructions)
-        join_loss_loops(self.checked, schedule, unrolled)
-        return unrolled
+        return self._residence.enter(self._code)
 
     def _opened(self) -> _PlacedProgram:
         if self._open is None:
-            placement = place_separately(self.checked, self._instructions)
-            self._open = _PlacedProgram(self.checked, placement, self.backend)
+            placement = place_separately(self.checked, self._code.instructions)
+            (machine,) = _open_machines(self.backend, [(placement, self.checked.values)])
+            self._open = _PlacedProgram(self.checked, placement, machine, {})
         return self._open
 
     @contextmanager
     def _exclusive(self) -> Iterator[None]:
-        if not self._lock.acquire(blocking=False):
+        if not self._residence.lock.acquire(blocking=False):
             raise ExecutorError("this executor is already running in another thread; give each thread its own")
         try:
             yield
@@ -238,24 +230,115 @@ class Executor:
             self.release()  # its memory may be gone, and the backend may have another place for it
             raise
         finally:
-            self._lock.release()
+            self._residence.lock.release()
+
+
+def share_memory(executors: Sequence[Executor]) -> None:
+    """Give unused executors of one backend a common resident state, in the memory that the largest of them needs.
+
+    Their programs must have the same inputs, and leave the same ones unchanged.
+    """
+    residence = _Residence([executor._code for executor in executors], executors[0].backend)
+    for executor in executors:
+        executor._residence = residence
+
+
+class _Code:
+    """A program's instructions, and the schedule that it follows unless a GPU has a faster one."""
+
+    def __init__(self, checked: CheckedProgram, schedule: Schedule | None) -> None:
+        self.checked, self.schedule = checked, schedule
+        self.instructions = [build_instruction(checked, node) for node in range(len(checked.program.nodes))]
+
+    def choose_schedule(self, backend: GpuBackend) -> Schedule | None:
+        """Return the schedule that suits a GPU."""
+        if self.schedule is None or isinstance(self.schedule, WideSchedule):
+            return self.schedule
+        return backend.choose_schedule(self.checked, self.schedule) or self.schedule
+
+    def unroll(self, schedule: Schedule | None) -> Unrolled:
+        """Place the instructions by a schedule, or else compactly and without stages."""
+        checked = self.checked
+        if schedule is None:
+            placement = place_compactly(checked, leave_out_masked(checked, self.instructions))
+            return Unrolled(placement, list(checked.values), ())
+        if isinstance(schedule, WideSchedule):
+            return unroll_for_gpu(checked, schedule, self.instructions)
+        unrolled = unroll(checked, schedule, self.instructions)
+        join_loss_loops(checked, schedule, unrolled)
+        return unrolled
+
+
+class _Residence:
+    """The memory of a resident state, in which one program runs at a time. Mutable; it is allocated on first use."""
+
+    def __init__(self, codes: Sequence[_Code], backend: Backend) -> None:
+        self._codes, self._backend = codes, backend
+        self.lock = threading.Lock()
+        self._placed: dict[_Code, _PlacedProgram] = {}
+        self.current: _PlacedProgram | None = None
+        """The program that ran last."""
+
+    def get_current(self) -> _PlacedProgram:
+        """Return a program through which the state can be written and read."""
+        return self.current or self.enter(self._codes[0])
+
+    def enter(self, code: _Code) -> _PlacedProgram:
+        """Return a placed program, which may overwrite all that the others have, except for the inputs."""
+        if not self._placed:
+            self._placed = self._open()
+        placed = self._placed[code]
+        if placed is not self.current:
+            placed.forget_results()
+            self.current = placed
+        return placed
+
+    def release(self) -> None:
+        self._placed = {}
+        self.current = None
+
+    def _open(self) -> dict[_Code, _PlacedProgram]:
+        own = [code.schedule for code in self._codes]
+        if isinstance(self._backend, GpuBackend):
+            with suppress(DeviceError):  # the memory may be gone by now. Any other failure recurs below
+                chosen = [code.choose_schedule(self._backend) for code in self._codes]
+                if any(map(operator.is_not, chosen, own)):
+                    return self._place(chosen)
+        return self._place(own)
+
+    def _place(self, schedules: Sequence[Schedule | None]) -> dict[_Code, _PlacedProgram]:
+        plans = [code.unroll(schedule) for code, schedule in zip(self._codes, schedules, strict=True)]
+        inputs = len(self._codes[0].checked.program.inputs)
+        if len({(plan.placement.read_only, *plan.placement.offset[:inputs]) for plan in plans}) > 1:
+            raise ExecutorError("the programs cannot share a state, because they place their inputs differently")
+        machines = _open_machines(self._backend, [(plan.placement, plan.types) for plan in plans])
+        lent: dict[int, Array] = {}
+        placed: dict[_Code, _PlacedProgram] = {}
+        for code, schedule, plan, machine in zip(self._codes, schedules, plans, machines, strict=True):
+            if schedule is None:
+                placed[code] = _PlacedProgram(code.checked, plan.placement, machine, lent)
+            else:
+                placed[code] = _ScheduledProgram(code.checked, schedule, plan, machine, lent)
+        return placed
+
+
+def _open_machines(backend: Backend, programs: Sequence[Placed]) -> Sequence[Machine]:
+    try:
+        return [backend.open(*programs[0])] if len(programs) == 1 else backend.open_together(programs)
+    except MemoryError:
+        private = max(placement.size - placement.read_only for placement, _ in programs)
+        raise ExecutorError(
+            f"a step needs {private:,} bytes, more than this machine has free; use a smaller batch or model"
+        ) from None
 
 
 class _PlacedProgram:
     """A placed program: its machine, and the value numbers of inputs and outputs by name. Mutable."""
 
-    def __init__(
-        self, checked: CheckedProgram, placement: Placement, backend: Backend, types: Sequence[TensorType] = ()
-    ) -> None:
+    def __init__(self, checked: CheckedProgram, placement: Placement, machine: Machine, lent: dict[int, Array]) -> None:
         self.checked = checked
         self.placement = placement
-        try:
-            self.machine = backend.open(placement, types or checked.values)
-        except MemoryError:
-            private = placement.size - placement.read_only
-            raise ExecutorError(
-                f"a step needs {private:,} bytes, more than this machine has free; use a smaller batch or model"
-            ) from None
+        self.machine = machine
         inputs = list(enumerate(checked.program.inputs))
         self.batch = {source.name: value for value, source in inputs if source.kind == "batch"}
         self.scalars = {source.name: value for value, source in inputs if source.kind == "scalar"}
@@ -264,11 +347,15 @@ class _PlacedProgram:
         self.outputs = {name: value for name, value, _ in checked.state}
         self.homes = self.start if checked.continues or not self.outputs else self.outputs
         self._read_only = frozenset(find_read_only(checked) if placement.read_only else ())
-        self._lent: dict[int, Array] = {}
-        """The caller's read-only arrays of inputs that are never written."""
+        self._lent = lent
+        """The caller's read-only arrays of inputs that are never written. Programs in one memory share them."""
         self._is_set_up = False
         """Whether the results of the placement's setup are those of the present inputs."""
         self._early: dict[int, Array] = {}
+
+    def forget_results(self) -> None:
+        """Note that another program has run in the memory."""
+        self._is_set_up = False
 
     def load_state(self, state: Arrays) -> None:
         _require_names("state", state, self.start)
@@ -354,11 +441,17 @@ class _PlacedProgram:
 class _ScheduledProgram(_PlacedProgram):
     """A program that is placed by a schedule. Mutable: it may be paused in a step."""
 
-    def __init__(self, checked: CheckedProgram, schedule: Schedule, unrolled: Unrolled, backend: Backend) -> None:
-        super().__init__(checked, unrolled.placement, backend, unrolled.types)
+    def __init__(
+        self, checked: CheckedProgram, schedule: Schedule, unrolled: Unrolled, machine: Machine, lent: dict[int, Array]
+    ) -> None:
+        super().__init__(checked, unrolled.placement, machine, lent)
         self.schedule, self.stages = schedule, unrolled.stages
         self._paused: tuple[Step, Stage] | None = None
         """The stage that ran last. No call overwrites what it reads, so it can run again."""
+
+    def forget_results(self) -> None:
+        self._paused = None
+        super().forget_results()
 
     def load_state(self, state: Arrays) -> None:
         self._paused = None

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
 
 import numpy as np
 
@@ -12,16 +13,44 @@ from solvent.runtime.vm.schedule import ALIGNMENT
 from solvent.runtime.vm.types import TensorType
 
 
-class HostMemory:
+class HostBlock:
+    """The memory of one placement, or of several that take turns (`Backend.open_together`). Mutable."""
+
+    def __init__(self, placements: Iterable[Placement]) -> None:
+        size = max(placement.size - placement.read_only for placement in placements)
+        block = backend.allocate(size + ALIGNMENT)
+        self.content = block[-block.ctypes.data % ALIGNMENT :]
+        self.outside: dict[int, Array] = {}
+        """The bytes of each read-only input, by its offset."""
+        self.user: Placement | None = None
+        """The placement whose constants are in the block."""
+
+
+class HostMemory(ABC):
     """One block of memory, and the read-only inputs, which stay in the caller's arrays if they can. Mutable."""
 
-    def __init__(self, placement: Placement, types: Sequence[TensorType]) -> None:
+    def __init__(self, placement: Placement, types: Sequence[TensorType], block: HostBlock) -> None:
         self._placement, self._types = placement, types
-        block = backend.allocate(placement.size - placement.read_only + ALIGNMENT)
-        self._block = block[-block.ctypes.data % ALIGNMENT :]
-        self._outside: dict[int, Array] = {}
-        """The bytes of each read-only input, by its offset."""
+        self._shared = block
+        self._block, self._outside = block.content, block.outside
         self._views: dict[int, Array] = {}
+
+    @abstractmethod
+    def run_once(self) -> None:
+        """Execute the placement's ``once`` instructions."""
+
+    @abstractmethod
+    def moved(self, offset: int, address: int) -> None:
+        """Handle a new address of the read-only input at an offset."""
+
+    def take_over(self) -> None:
+        """Get ready to run, if another machine has used the block since this one did."""
+        if self._shared.user is not self._placement:
+            self._shared.user = None
+            for offset, storage in self._outside.items():
+                self.moved(offset, storage.ctypes.data)
+            self.run_once()
+            self._shared.user = self._placement
 
     def place(self, value: int) -> Array:
         """Return the bytes from the start of a buffer on."""
@@ -33,10 +62,8 @@ class HostMemory:
         base = self._block.ctypes.data - self._placement.read_only
         return [base + offset for offset in self._placement.offset]
 
-    def moved(self, offset: int, address: int) -> None:
-        """Handle a new address of the read-only input at an offset."""
-
     def write(self, value: int, array: Array) -> None:
+        self.take_over()
         offset = self._placement.offset[value]
         if offset < self._placement.read_only:
             is_lent = not array.flags.writeable and array.flags.c_contiguous and array.flags.aligned

@@ -24,8 +24,8 @@ import numpy as np
 
 from solvent.machine.resources import MAX_THREADS
 from solvent.ml.exact import operator_header
-from solvent.ml.exact.backend import FpuModeError, Instruction, KernelsMissing, Placement
-from solvent.ml.exact.host_memory import HostMemory
+from solvent.ml.exact.backend import FpuModeError, Instruction, KernelsMissing, Placed, Placement
+from solvent.ml.exact.host_memory import HostBlock, HostMemory
 from solvent.ml.exact.kernel_build import REBUILD, fingerprint
 from solvent.ml.exact.record import code_words, fill_record
 from solvent.ml.exact.shortcuts import append_fast_step
@@ -151,31 +151,42 @@ class CpuBackend:
         self.pool = Pool(threads)
 
     def open(self, placement: Placement, types: Sequence[TensorType]) -> CpuMachine:
-        return CpuMachine(self, placement, types)
+        return CpuMachine(self, placement, types, HostBlock([placement]))
+
+    def open_together(self, programs: Sequence[Placed]) -> list[CpuMachine]:
+        block = HostBlock(placement for placement, _ in programs)
+        return [CpuMachine(self, placement, types, block) for placement, types in programs]
 
 
 class CpuMachine(HostMemory):
     """A placed program's memory and its instructions (`solvent.ml.exact.backend.Machine`). Mutable."""
 
-    def __init__(self, backend: CpuBackend, placement: Placement, types: Sequence[TensorType]) -> None:
-        super().__init__(placement, types)
+    def __init__(
+        self, backend: CpuBackend, placement: Placement, types: Sequence[TensorType], block: HostBlock
+    ) -> None:
+        super().__init__(placement, types, block)
         self.backend = backend
         addresses = self.list_addresses()
         self.schedule, self.fast_step = append_fast_step(placement, backend.pool.threads)
         self.instructions = PlacedInstructions(self.schedule, addresses)
-        PlacedInstructions(placement.once, addresses).run(backend.pool, backend.name, 0, len(placement.once), 0)
+        self._once = PlacedInstructions(placement.once, addresses)
         self._readers: dict[int, list[tuple[int, int, int]]] = {}
         """(instruction, input, first byte) of each use of a read-only input, by its offset."""
         for index, instruction in enumerate(self.schedule if placement.read_only else ()):
             for slot, (value, start) in enumerate(instruction.list_places()):
                 if placement.offset[value] < placement.read_only:
                     self._readers.setdefault(placement.offset[value], []).append((index, slot, start))
+        self.take_over()
+
+    def run_once(self) -> None:
+        self._once.run(self.backend.pool, self.backend.name, 0, self._once.length, 0)
 
     def moved(self, offset: int, address: int) -> None:
         for index, slot, start in self._readers.get(offset, ()):
             getattr(self.instructions.records[index], "in")[slot] = ffi.cast("void *", address + start)
 
     def run(self, first: int, last: int, step: int) -> None:
+        self.take_over()
         if range(first, last) == self._placement.step:
             first, last = self.fast_step.start, self.fast_step.stop
         self.instructions.run(self.backend.pool, self.backend.name, first, last, step)

@@ -31,7 +31,7 @@ class MagnitudeMeter:
     def lay_out(self, start: State, end: State) -> Tensors:
         """Arrange a segment's start and end states as the measurement's inputs."""
         states = {"start": start, "end": end}
-        entries = (name.split("/", 1) for name, _, _ in self.runner.checked.start_state)
+        entries = (name.split("/", 1) for name, _, _ in self.runner.steps.first.start_state)
         return {f"{of}/{name}": states[of][name] for of, name in entries}
 
     def measure(self, start: State, end: State) -> int:

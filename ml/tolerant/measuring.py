@@ -40,7 +40,7 @@ class Meter:
     """
 
     def __init__(self, exact: StepRunner, precision: str, replays: int) -> None:
-        training, backend = exact.checked, exact.executor.backend
+        training, backend = exact.steps.first, exact.executor.backend
         self.exact = exact
         self.states = compared_states(replays)
         self.perturbed = check_program(perturb_program(training, precision))

@@ -12,6 +12,7 @@ from functools import cache
 import numpy as np
 
 from solvent.ml.exact.executor import Executor, ExecutorError
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.training.large_arrays import take_rows
 from solvent.runtime.codec import Hash
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
@@ -19,6 +20,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.hashing import HASH_BYTES, hash_rows, split_hashes
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import SHUFFLE_ROUNDS, DataSource, Job
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.vm.shuffle import epoch_key
 
 Array = np.ndarray
@@ -165,14 +167,17 @@ OnStep = Callable[[int, dict[str, Array]], None]
 
 
 def run_segment(
-    executor: Executor, inputs: JobInputs, start: Arrays, on_step: OnStep | None = None, steps: int | None = None
+    executor: StepExecutor | Executor,
+    inputs: JobInputs,
+    start: Arrays,
+    on_step: OnStep | None = None,
+    steps: int | None = None,
 ) -> dict[str, Array]:
     """Execute all steps of ``inputs.job`` (or the first ``steps``) from ``start`` and return the state they end in."""
     job = inputs.job
-    if executor.checked.root != job.program:
-        raise ExecutorError(
-            f"the job runs program {job.program.hex()}, but the executor has {executor.checked.root.hex()}"
-        )
+    root = StepExecutor.of(executor).steps.root
+    if root != job.program:
+        raise ExecutorError(f"the job runs program {job.program.hex()}, but the executor has {root.hex()}")
     executor.load(start)
     for step in range(job.first_step, job.first_step + (job.steps if steps is None else steps)):
         metrics = executor.advance(job, step, inputs.batch(step), inputs.scalars(step))
@@ -186,7 +191,7 @@ def compute_scalars_root(table: Array) -> Hash:
     return tensor_root(np.ascontiguousarray(table, dtype="<f4").tobytes())
 
 
-def standalone_job(program: CheckedProgram, scalar_names: tuple[str, ...] = ()) -> Job:
+def standalone_job(program: StepPrograms | CheckedProgram, scalar_names: tuple[str, ...] = ()) -> Job:
     """Build a job of one step, for running a program on arbitrary inputs."""
     return Job(
         program=program.root,

@@ -12,7 +12,8 @@ from typing import Protocol
 
 import numpy as np
 
-from solvent.ml.exact.executor import Executor, Patch, Step, StepResult
+from solvent.ml.exact.executor import Executor, ExecutorError, Patch, Step, StepResult
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.training.cancellation import stop_if_cancelled
 from solvent.ml.training.hashing import RootKeeper, get_root
 from solvent.ml.training.job import JobInputs
@@ -22,6 +23,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job
+from solvent.runtime.vm.plan import StepPrograms
 
 State = Mapping[str, np.ndarray]
 
@@ -53,20 +55,29 @@ class Runner(Protocol):
 
 
 class StepRunner:
-    """Computes the steps of one program of a task with the exact kernels. Mutable: a state is resident in it.
+    """Computes a task's steps with the exact kernels, each with its program. Mutable: a state is resident in it.
 
     Only what a task fixes for all its segments is used of ``job``: seed, data order and scalars. Steps are global.
     """
 
     def __init__(
-        self, checked: CheckedProgram, job: Job, inputs: Inputs, threads: int = 1, executor: Executor | None = None
+        self,
+        steps: StepPrograms | CheckedProgram,
+        job: Job,
+        inputs: Inputs,
+        threads: int = 1,
+        executor: StepExecutor | Executor | None = None,
     ) -> None:
-        self.checked = checked
+        self.steps = steps if isinstance(steps, StepPrograms) else StepPrograms((steps,))
         self.job = job
         self.inputs = inputs
-        self.executor = executor or Executor(checked, threads)
+        self.executor = StepExecutor.of(executor) if executor else StepExecutor(self.steps, threads)
+        if self.executor.steps.root != self.steps.root:
+            raise ExecutorError(
+                f"the steps run program {self.steps.root.hex()}, but the executor has {self.executor.steps.root.hex()}"
+            )
         # A batch of fields that the program does not read is in no task's footprint.
-        names = {source.name for source in checked.program.inputs if source.kind == "batch"}
+        names = {source.name for source in self.steps.first.program.inputs if source.kind == "batch"}
         data = replace(job.data, fields=tuple(one for one in job.data.fields if one.name in names))
         self._job_inputs = JobInputs(replace(job, data=data), inputs.fields, inputs.scalars)
 
@@ -130,8 +141,8 @@ def replay(runner: Runner, job: Job, start: State, room: Tensors | None = None) 
 def replay_roots(runner: StepRunner, job: Job, start: State, steps: Collection[int]) -> tuple[bytes, list[bytes]]:
     """Replay a job, and return its final state root and the roots after the given ``steps`` (from 1)."""
     runner.load(start)
-    keeper, roots = RootKeeper(find_untouched(runner.checked)), []
-    room = keep_unchanged(runner.checked, start, job.steps)
+    keeper, roots = RootKeeper(find_untouched(runner.steps.first)), []
+    room = keep_unchanged(runner.steps.first, start, job.steps)
     for step in range(1, job.steps + 1):
         stop_if_cancelled()
         runner.advance(job.first_step + step - 1)
@@ -146,4 +157,4 @@ def replay_forward(
 ) -> tuple[bytes, list[bytes], Tensors]:
     """Replay a job, and return what `replay_roots` does, and the final state, from which the next job can start."""
     end, roots = replay_roots(runner, job, start, steps)
-    return end, roots, runner.state(keep_unchanged(runner.checked, start, job.steps))
+    return end, roots, runner.state(keep_unchanged(runner.steps.first, start, job.steps))

@@ -97,7 +97,7 @@ def count_machines(events: list[tuple[int, str]]) -> int:
 @pytest.mark.parametrize("case", ["dropout", "batch norm", "int8", "recomputation"])
 def test_every_state_root_is_that_of_one_machine(start: Start, machines: Dask, tmp_path: Path, case: str) -> None:
     training = start(case)
-    assert (case == "int8") == any(node.op == QUANTIZE for node in training.whole.checked.program.nodes)
+    assert (case == "int8") == any(node.op == QUANTIZE for node in training.whole.steps.first.program.nodes)
     training.check(range(STEPS))
     events = machines.take_events()
     assert {event for _, event in events} == {f"gradients {number}" for number in range(STEPS)}

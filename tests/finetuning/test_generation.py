@@ -393,8 +393,8 @@ class ConfirmingRunner(FaultyRunner):
     """Changes the argmax of a single text's last position, just as `forging_a_draft` changed that token."""
 
     def __init__(self, honest: StepRunner) -> None:
-        argmax = max(index for index, node in enumerate(honest.checked.program.nodes) if node.op == "row_max")
-        super().__init__(honest, faulty_step=0, value=honest.checked.value_of(argmax, 1), flip=1)
+        argmax = max(index for index, node in enumerate(honest.steps.first.program.nodes) if node.op == "row_max")
+        super().__init__(honest, faulty_step=0, value=honest.steps.first.value_of(argmax, 1), flip=1)
 
     def _choose_fault(self, state: Any, honest: Any) -> Fault:
         best_tokens = honest.values[self.value].reshape(-1)

@@ -27,7 +27,7 @@ def test_a_transformer_with_all_heads_in_a_launch_has_the_state_roots_of_the_cpu
 ) -> None:
     case = capture("causal", 259, 1, 1)
     runners = case.runner(False), case.runner(case.schedule(), backend)
-    assert list_blocks(get_schedule(runners[1].executor))[0] == 2 * 259
+    assert list_blocks(get_schedule(runners[1].executor.at(0)))[0] == 2 * 259
     for runner in runners:
         runner.load(case.start)
     for step in range(STEPS):
@@ -68,7 +68,7 @@ def test_a_trace_on_a_gpu_shows_the_scores_that_a_whole_step_skips(backend: Cuda
 
 def test_a_gpu_without_spare_memory_follows_the_schedule_that_it_is_given(gpu: StandIn, backend: CudaBackend) -> None:
     case = capture("causal", 259, 1, 1)
-    executor = case.runner(case.schedule(), backend).executor
+    executor = case.runner(case.schedule(), backend).executor.at(0)
     gpu.set_memory(required_bytes(executor.compute_placement()))
     assert get_schedule(executor) is executor.schedule
 

@@ -289,12 +289,12 @@ def solve(
     advance = StepRunner.advance
 
     def watch(runner: StepRunner, number: int) -> dict[str, np.ndarray]:
-        is_solvers = runner.checked.program.metrics and hasattr(runner.executor.backend, "choose_schedule")
+        is_solvers = runner.steps.first.program.metrics and hasattr(runner.executor.backend, "choose_schedule")
         if is_solvers:
             before_step(number)
         metrics = advance(runner, number)
         if is_solvers:
-            steps.append((get_schedule(runner.executor), gpu.used()))
+            steps.append((get_schedule(runner.executor.at(0)), gpu.used()))
         return metrics
 
     with pytest.MonkeyPatch.context() as patch:
@@ -378,7 +378,7 @@ FULL_AUDIT = TERMS._replace(full_audit=True)
 def err_in_init(task_inputs: TaskInputs, segment: int) -> StepRunner:
     if segment:
         return task_inputs.trainer
-    return FaultyRunner(task_inputs.initializer, 0, task_inputs.initializer.checked.value_of(0, 0))
+    return FaultyRunner(task_inputs.initializer, 0, task_inputs.initializer.steps.first.value_of(0, 0))
 
 
 def wait_for_reservation(market: Market, gpu: StandIn) -> int:

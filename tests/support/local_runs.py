@@ -16,7 +16,7 @@ def watch_steps(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
     class CountingRunner(StepRunner):
         def advance(self, number: int) -> Any:
-            if self.checked.program.metrics:  # an init program has none
+            if self.steps.first.program.metrics:  # an init program has none
                 steps.append(number)
             return super().advance(number)
 

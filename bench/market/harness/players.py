@@ -112,7 +112,7 @@ class ExactKernels(SolverStrategy):
 
     def training_runner(self, task_inputs: TaskInputs) -> StepRunner:
         own = task_inputs.trainer
-        return StepRunner(own.checked, own.job, own.inputs, executor=own.executor)
+        return StepRunner(own.steps, own.job, own.inputs, executor=own.executor)
 
 
 class Skipping(ExactKernels):

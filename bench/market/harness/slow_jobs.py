@@ -15,7 +15,7 @@ from typing import Any, cast
 
 from solvent.bench.market.harness.chain import NEVER, MemoryChain
 from solvent.ml.exact import selftest
-from solvent.ml.exact.backend import Backend, Machine, Placement
+from solvent.ml.exact.backend import Backend, Machine, Placed, Placement
 from solvent.ml.workers.resources.compute import Allocation, Compute
 from solvent.runtime.vm.types import TensorType
 
@@ -153,6 +153,10 @@ class _SlowBackend:
 
     def open(self, placement: Placement, types: Sequence[TensorType]) -> Machine:
         return cast(Machine, _SlowMachine(self._kernels.open(placement, types), placement, self._spend))
+
+    def open_together(self, programs: Sequence[Placed]) -> list[Machine]:
+        opened = zip(self._kernels.open_together(programs), programs, strict=True)
+        return [cast(Machine, _SlowMachine(machine, placement, self._spend)) for machine, (placement, _) in opened]
 
 
 class _SlowMachine:

@@ -6,6 +6,7 @@ import copy
 import gc
 import weakref
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import cache
 from itertools import accumulate
 from typing import Any
@@ -13,7 +14,7 @@ from typing import Any
 import numpy as np
 from cffi import FFI
 
-from solvent.ml.exact.backend import DTYPES, Array, Instruction, Placement
+from solvent.ml.exact.backend import DTYPES, Array, Instruction, Placed, Placement
 from solvent.ml.exact.cuda.compiler import source
 from solvent.ml.exact.cuda.driver import Call, CudaDevice
 from solvent.ml.exact.cuda.kernel_launch import Kernel, Launch
@@ -49,7 +50,12 @@ class CudaBackend:
         self._reservation: Reservation | None = None
 
     def open(self, placement: Placement, types: Sequence[TensorType]) -> CudaMachine:
-        return CudaMachine(self, placement, types)
+        return self.open_together([(placement, types)])[0]
+
+    def open_together(self, programs: Sequence[Placed]) -> list[CudaMachine]:
+        layouts = [Layout(placement) for placement, _ in programs]
+        block = _Block(self.allocate(max(layout.size for layout in layouts)))
+        return [CudaMachine(self, *program, layout, block) for program, layout in zip(programs, layouts, strict=True)]
 
     def choose_schedule(self, checked: CheckedProgram, schedule: Schedule) -> Schedule | None:
         limit = schedule.size + compute_gpu_spare(self.device.memory().free, schedule.size)
@@ -113,18 +119,29 @@ def required_bytes(placement: Placement) -> int:
     return Layout(placement).size
 
 
+@dataclass
+class _Block:
+    """The memory of one placement, or of several that take turns. Mutable."""
+
+    allocation: Allocation
+    user: Placement | None = None
+    """The placement whose constants and attributes are in it."""
+
+
 class CudaMachine:
     """A `solvent.ml.exact.backend.Machine` in one GPU allocation. A whole step is one CUDA graph. Mutable."""
 
-    def __init__(self, backend: CudaBackend, placement: Placement, types: Sequence[TensorType]) -> None:
+    def __init__(
+        self, backend: CudaBackend, placement: Placement, types: Sequence[TensorType], layout: Layout, block: _Block
+    ) -> None:
         self.device, self.types = backend.device, types
-        layout = Layout(placement)
-        self._memory = backend.allocate(layout.size)
-        base = self._memory.address
+        self._placement, self._block = placement, block
+        base = block.allocation.address
         self.addresses = [base + offset for offset in placement.offset]
         self._step, self._workspace = base + layout.step, base + layout.workspace
+        self._codes: tuple[int, Array] | None = None
         if any(code.size for code in layout.codes):
-            self.device.upload(base + layout.code_starts[0], np.concatenate(layout.codes).data.cast("B"))
+            self._codes = base + layout.code_starts[0], np.concatenate(layout.codes)
         self._functions = self._load(backend, layout.list_kernels())
         calls = [
             self._prepare(instruction, some, base + code)
@@ -133,7 +150,18 @@ class CudaMachine:
         self._schedule = calls[: len(layout.schedule)]
         self._plain_step, self._fast_step = placement.step, layout.fast_step
         self._graphs: dict[int, Any] = {}
-        self._launch(calls[len(layout.schedule) :])
+        self._once = calls[len(layout.schedule) :]
+        self._take_over()
+
+    def _take_over(self) -> None:
+        """Restore the operators' attributes and the constants, if another machine has run in the memory."""
+        if self._block.user is not self._placement:
+            self._block.user = None
+            if self._codes:
+                address, words = self._codes
+                self.device.upload(address, words.data.cast("B"))
+            self._launch(self._once)
+            self._block.user = self._placement
 
     def write(self, value: int, array: Array) -> None:
         kind = self.types[value]
@@ -155,6 +183,7 @@ class CudaMachine:
         self.device.upload(self.addresses[value] + start, memoryview(bytearray(data)))
 
     def run(self, first: int, last: int, step: int) -> None:
+        self._take_over()
         self.device.set_word(self._step, step & 0xFFFFFFFF)
         if range(first, last) == self._plain_step:
             first, last = self._fast_step.start, self._fast_step.stop
@@ -208,7 +237,9 @@ class BorrowingMachine(CudaMachine):
     """Runs single instructions on memory that another library owns. Use only `run_at`. Mutable."""
 
     def __init__(self, backend: CudaBackend, instructions: Sequence[Instruction], types: Sequence[TensorType]) -> None:
-        super().__init__(backend, Placement([0] * len(types), schedule=list(instructions)), types)
+        placement = Placement([0] * len(types), schedule=list(instructions))
+        layout = Layout(placement)
+        super().__init__(backend, placement, types, layout, _Block(backend.allocate(layout.size)))
         self._step_number: int | None = None
 
     def run_at(self, index: int, addresses: Sequence[int], step: int) -> None:

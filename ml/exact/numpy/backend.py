@@ -12,9 +12,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from solvent.ml.exact.backend import FpuModeError, Instruction, Placement
+from solvent.ml.exact.backend import FpuModeError, Instruction, Placed, Placement
 from solvent.ml.exact.definition import compute_outputs
-from solvent.ml.exact.host_memory import HostMemory
+from solvent.ml.exact.host_memory import HostBlock, HostMemory
 from solvent.ml.exact.numpy import int8, moves, sums
 from solvent.runtime.vm.types import TensorType
 
@@ -28,18 +28,29 @@ class NumpyBackend:
     name = NAME
 
     def open(self, placement: Placement, types: Sequence[TensorType]) -> NumpyMachine:
-        return NumpyMachine(placement, types)
+        return NumpyMachine(placement, types, HostBlock([placement]))
+
+    def open_together(self, programs: Sequence[Placed]) -> list[NumpyMachine]:
+        block = HostBlock(placement for placement, _ in programs)
+        return [NumpyMachine(placement, types, block) for placement, types in programs]
 
 
 class NumpyMachine(HostMemory):
     """A placed program and its memory (`solvent.ml.exact.backend.Machine`). Mutable."""
 
-    def __init__(self, placement: Placement, types: Sequence[TensorType]) -> None:
-        super().__init__(placement, types)
+    def __init__(self, placement: Placement, types: Sequence[TensorType], block: HostBlock) -> None:
+        super().__init__(placement, types, block)
         self.schedule = placement.schedule
-        self._execute(placement.once, 0)
+        self.take_over()
+
+    def run_once(self) -> None:
+        self._execute(self._placement.once, 0)
+
+    def moved(self, offset: int, address: int) -> None:
+        """Do nothing, since each instruction looks up its inputs."""
 
     def run(self, first: int, last: int, step: int) -> None:
+        self.take_over()
         self._execute(self.schedule[first:last], step)
 
     def _execute(self, instructions: Sequence[Instruction], step: int) -> None:

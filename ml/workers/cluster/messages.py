@@ -17,6 +17,7 @@ import numpy as np
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.dispute.tracer import Trees
 from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.training.checkpoints.partial_checkpoints import Elsewhere
 from solvent.ml.training.job import JobInputs
 from solvent.ml.training.tensors import DTYPES
@@ -64,16 +65,18 @@ class Unpacker(pickle.Unpickler):
         self._threads = threads
         with ThreadPoolExecutor(TRANSFERS) as pool:
             self._arrays = list(pool.map(storage.get, message.tensors))
-        self.executors: list[Executor] = []
+        self.executors: list[Executor | StepExecutor] = []
 
     def persistent_load(self, pid: Any) -> Any:
         if isinstance(pid, int):
             return self._arrays[pid]
         return self._allocation if pid == ALLOCATION else self._open_executor
 
-    def _open_executor(self, checked: Any, schedule: Any) -> Executor:
+    def _open_executor(
+        self, kind: type[Executor | StepExecutor], programs: Any, recompute: Any
+    ) -> Executor | StepExecutor:
         backend = self._allocation.backend(self._threads)
-        self.executors.append(Executor(checked, backend=backend, recompute=schedule or False))
+        self.executors.append(kind(programs, backend=backend, recompute=recompute))
         return self.executors[-1]
 
 
@@ -102,7 +105,9 @@ class _Packer(pickle.Pickler):
         if isinstance(obj, Session):
             raise TypeError("a session holds the signing key, and never leaves its process")
         if isinstance(obj, Executor):
-            return _open_executor, (obj.checked, obj.schedule)
+            return _open_executor, (Executor, obj.checked, obj.schedule or False)
+        if isinstance(obj, StepExecutor):
+            return _open_executor, (StepExecutor, obj.steps, [one.schedule or False for one in obj.executors])
         if type(obj) is ExecutorTracer:
             return ExecutorTracer, (obj.runner, obj.job, obj.state(0))
         if type(obj) is JobInputs:

@@ -41,4 +41,5 @@ def train_steps(runner: StepRunner | TolerantRunner, start: State, steps: range)
     """Return the state after these steps, and the metrics of each."""
     runner.load(start)
     metrics = deque(runner.advance(number) for number in steps)
-    return runner.state(keep_unchanged(runner.checked, start, len(steps))), metrics
+    program = runner.steps.first if isinstance(runner, StepRunner) else runner.checked
+    return runner.state(keep_unchanged(program, start, len(steps))), metrics

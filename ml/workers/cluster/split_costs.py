@@ -42,14 +42,14 @@ def prepare_split(runner: StepRunner, steps: range, speed: float, own_speed: flo
 
     :param own_speed: that of one thread of the solver's process.
     """
-    split = split_step(runner.checked)
+    split = split_step(runner.steps.first)
     updater = Updater(split, runner)
     ends = np.flatnonzero(updater.is_update[steps.start : steps.stop - 1]) + 1
     update_lengths = np.diff([0, *ends, len(steps)])
     if update_lengths.max() == 1:
         raise CannotSpread(ONE_STEP_PER_UPDATE)
     own_load = require_gain(split, update_lengths, speed, own_speed)
-    executor = _open_gradient_executor(split, runner.executor)
+    executor = _open_gradient_executor(split, runner.executor.at(0))
     buffers = count_bytes(split.weights) + GRADIENT_COPIES * count_bytes(split.gradients) + BUFFER_BYTES
     return PreparedSplit(
         split=split,

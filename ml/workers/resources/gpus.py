@@ -16,7 +16,7 @@ from contextlib import suppress
 from typing import TypeVar, cast
 
 from solvent.ml.exact import selftest, spare_memory
-from solvent.ml.exact.backend import Backend, DeviceError, Machine, Placement
+from solvent.ml.exact.backend import Backend, DeviceError, Machine, Placed, Placement
 from solvent.ml.exact.cuda.compiler import CudaCompilerError
 from solvent.ml.exact.cuda.driver import CudaContextLost, CudaError, CudaOutOfMemory
 from solvent.ml.exact.cuda.machine import CudaBackend, required_bytes
@@ -235,18 +235,22 @@ class _Fallback:
         return self._allocation.choose_schedule(checked, schedule)
 
     def open(self, placement: Placement, types: Sequence[TensorType]) -> Machine:
+        return self.open_together([(placement, types)])[0]
+
+    def open_together(self, programs: Sequence[Placed]) -> Sequence[Machine]:
         gpu = self._take_gpu()
-        if placement.is_for_gpu:  # no main memory is reserved for it, so the executor tries its own schedule next
+        # No main memory is reserved for a GPU's schedule, so the executor tries its own schedule next.
+        if any(placement.is_for_gpu for placement, _ in programs):
             with suppress(*GPU_ERRORS):
                 if gpu is not None:
-                    return gpu.open(placement, types)
+                    return gpu.open_together(programs)
             raise DeviceError("the GPU cannot run the schedule that was chosen for it")
         if gpu is not None:
             try:
-                return gpu.open(placement, types)
+                return gpu.open_together(programs)
             except GPU_ERRORS as error:
                 self._allocation.note_failure(error)
-        return self._cpu.open(placement, types)
+        return self._cpu.open_together(programs)
 
     def _take_gpu(self) -> CudaBackend | None:
         """Return the task's GPU, with no buffers of its other program. None means the CPU."""

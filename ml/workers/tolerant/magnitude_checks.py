@@ -63,7 +63,7 @@ class MagnitudeChecker:
         """Check as many consecutive segments as `SURVEYED_BYTES` allow, from a position that no solver can predict.
         Raises `StateMissing`."""
         count = len(proved.proof.magnitudes)
-        size = sum(kind.bytes for _, _, kind in self.replayer.runner(proved.id, proved.spec, 1).checked.state)
+        size = sum(kind.bytes for _, _, kind in self.replayer.runner(proved.id, proved.spec, 1).steps.first.state)
         length = min(count, max(1, SURVEYED_BYTES // max(size, 1)))
         secret = hash_tagged(b"solvent:recheck", self.replayer.session.secret_key + proved.id)
         first = 1 + derive_number(secret, b"survey", count - length + 1)

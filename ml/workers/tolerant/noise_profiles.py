@@ -61,7 +61,7 @@ class Profiler:
     ) -> int | None:
         """Return the first claim of a profile that differs from this worker's own finding."""
         measurement = self.measure(task_id, spec, key, profile)
-        program = self.reporter.meter(task_id, spec).exact.checked
+        program = self.reporter.meter(task_id, spec).exact.steps.first
         start, first, replayed, *others = (state_root_of(program, roots) for roots in measurement.tensors)
         own_roots = (start, replayed, first, *others, figures_root(measurement.figures, len(others)))
         claimed_roots = (finding.start, finding.replayed, *finding.noisy, finding.figures)
@@ -85,7 +85,7 @@ class Profiler:
             return ExecutorTracer(initializer, job, self.replayer.inputs_of(task_id, spec).start())
         meter = self.reporter.meter(task_id, spec)
         start = self._start(task_id, spec)
-        if job.program == meter.exact.checked.root:
+        if job.program == meter.exact.steps.first.root:
             return ExecutorTracer(meter.exact, job, start)
         runner = self.reporter.runner(task_id, spec, job)
         if job.program == meter.perturbed.root:

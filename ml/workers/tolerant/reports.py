@@ -12,7 +12,7 @@ from contextlib import closing
 from functools import partial
 
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
-from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.tolerant.measuring import Measurement, Meter
 from solvent.ml.training.replay import State, StepRunner, replay
 from solvent.ml.workers.audit.replaying import Replayer, find_difference
@@ -30,6 +30,7 @@ from solvent.runtime.pallets.proofs.storage import PASSED
 from solvent.runtime.pallets.reports import Report
 from solvent.runtime.pallets.tasks import TaskSpec, segment_job, state_root_of
 from solvent.runtime.vm.job import Job
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.vm.tolerance import PARTS, figures_root, judge_figures
 
 
@@ -48,7 +49,7 @@ class Reporter:
         self.replayer = replayer
         self.magnitude_checker = magnitude_checker
         self._meters: dict[bytes, Meter] = {}
-        self._executors: dict[tuple[bytes, bytes], Executor] = {}
+        self._executors: dict[tuple[bytes, bytes], StepExecutor] = {}
         """By task and program. All disputes of a task share them, however many claims there are."""
 
     def forget(self, task_ids: set[bytes]) -> None:
@@ -72,7 +73,7 @@ class Reporter:
         return find_difference((*replays, figures), (report.replayed, *report.noisy, report.figures))
 
     def _root_of(self, task_id: bytes, spec: TaskSpec, tensors: Sequence[bytes]) -> bytes:
-        return state_root_of(self.meter(task_id, spec).exact.checked, tensors)
+        return state_root_of(self.meter(task_id, spec).exact.steps.first, tensors)
 
     def find_false_report(self, proved: ProvedTask, board: Board) -> tuple[bytes, int, int] | None:
         """Return verifier, segment and claim of the first false claim in the passing reports. Raises `StateMissing`."""
@@ -187,7 +188,7 @@ class Reporter:
         return self._meters[task_id]
 
 
-def runner_of(meter: Meter, job: Job, executor: Executor | None = None) -> StepRunner:
+def runner_of(meter: Meter, job: Job, executor: StepExecutor | None = None) -> StepRunner:
     """Return the runner of a perturbed replay, or of the comparison."""
     if job.program == meter.perturbed.root:
         checked = meter.perturbed
@@ -195,7 +196,7 @@ def runner_of(meter: Meter, job: Job, executor: Executor | None = None) -> StepR
     else:
         checked = meter.comparison
         inputs = NO_INPUTS  # a comparison reads nothing but states
-    executor = executor or Executor(checked, backend=meter.exact.executor.backend, recompute=False)
+    executor = executor or StepExecutor(StepPrograms((checked,)), backend=meter.exact.executor.backend, recompute=False)
     return StepRunner(checked, job, inputs, executor=executor)
 
 

@@ -14,7 +14,7 @@ def assert_same_bits(case: Captured, schedule: Schedule, backend: Backend | None
     """Every value of a step, and the state and the loss after it."""
     whole, runner = case.runner(False).step(case.start, 0), case.runner(schedule, backend)
     assert whole.values is not None
-    roots = RecomputedValues(runner.executor, runner.describe(case.start, 0)).compute_roots()
+    roots = RecomputedValues(runner.executor.at(0), runner.describe(case.start, 0)).compute_roots()
     assert [
         value for value, array in enumerate(whole.values) if tensor_root(tensor_content(array)) != roots[value]
     ] == []

@@ -126,7 +126,7 @@ def test_compact_buffers_take_less_memory_than_one_each() -> None:
     executor = Executor(checked)
     executor.run_step(tensors(), job_of(checked), 0, {}, ())
     executor.run_step(tensors(), job_of(checked), 0, {}, (), keep_values=True)
-    compact, opened = executor._compact, executor._open
+    compact, opened = executor._residence.current, executor._open
     assert compact is not None
     assert opened is not None
     assert compact.placement.size < opened.placement.size // 3

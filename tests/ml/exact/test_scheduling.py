@@ -102,4 +102,4 @@ def test_values_that_no_node_reads_together_cannot_be_traced() -> None:
     runner = case.runner(True)
     wanted = len(case.checked.program.inputs), len(case.checked.values) - 1
     with pytest.raises(ExecutorError, match="operands of one node"):
-        runner.executor.trace(runner.describe(case.start, 0), lambda *_: None, wanted)
+        runner.executor.at(0).trace(runner.describe(case.start, 0), lambda *_: None, wanted)

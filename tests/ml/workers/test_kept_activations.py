@@ -44,10 +44,10 @@ def train(monkeypatch):
             return kept_activations.keeping_activations(session, task_inputs)
 
         def watch(runner, number):
-            if runner.checked.program.metrics and len(kept) < STEPS:
-                kept.append(runner.executor.schedule.gas == runner.checked.gas)
+            if runner.steps.first.program.metrics and len(kept) < STEPS:
+                kept.append(runner.executor.at(0).schedule.gas == runner.steps.first.gas)
                 if kept[-1]:
-                    borrowed_machines.add(runner.executor._resident().machine)
+                    borrowed_machines.add(runner.executor.at(0)._resident().machine)
                 else:
                     assert not borrowed_machines
                 if number == INTERRUPTED_STEP:

@@ -91,7 +91,7 @@ def test_spare_runners_are_freed_without_a_garbage_collection(tmp_path: Path, st
     meet = steps.hook
     steps.hook = lambda number: (
         meet(number),
-        buffers.extend(weakref.ref(one.executor._compact) for one in [*steps.runners]),
+        buffers.extend(weakref.ref(one.executor.at(0)._resident()) for one in [*steps.runners]),
     )
     gc.disable()
     try:

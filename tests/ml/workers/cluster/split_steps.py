@@ -15,7 +15,7 @@ from solvent.ml.workers.cluster.updater import Updater
 
 def assert_same_bits(runner: StepRunner, start: Tensors, reload_at: int = -1) -> None:
     """Compute each update's gradients last to first, and compare state and metrics after every step."""
-    split = split_step(runner.checked)
+    split = split_step(runner.steps.first)
     updater = Updater(split, runner)
     updater.load(start)
     runner.load(start)
