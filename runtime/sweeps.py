@@ -26,6 +26,10 @@ class Sweep(Generic[K, V]):
         if next(self._swept.keys(state), None) is not None:
             self._cursor.put(state, self._swept.prefix)
 
+    def is_under_way(self, state: State) -> bool:
+        """Return whether a sweep has begun and not ended."""
+        return bool(self._cursor.get(state))
+
     def is_ahead(self, state: State, key: K) -> bool:
         """Return whether a sweep is under way and has not reached ``key`` yet."""
         last_key = self._cursor.get(state)

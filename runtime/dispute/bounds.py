@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from solvent.runtime.commitments import chunk_count
 from solvent.runtime.dispute.leaf import recipe_of
 from solvent.runtime.dispute.moves import Level, Phase
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.trees import FAN_LEVELS, depth_of
+from solvent.runtime.vm.check import Summary
 from solvent.runtime.vm.gas import BYTE_OVERHEAD, plain_step_time
 from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.instructions import GROUP
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.operators import OPERATORS
+from solvent.runtime.vm.plan import count_runs
 
 LEAF_MOVES = 3
 """The moves at a leaf: post a group, select an operand, and open it."""
@@ -54,39 +58,51 @@ def _longest_recipe(checked: ProgramView, value: int) -> int:
     return operator.groups(checked.application(node), output)
 
 
-def replay_gas(checked: ProgramView, game: Game) -> int:
+def replay_gas(checked: ProgramView, game: Game, others: Sequence[Summary] = (), order: bytes = b"\0") -> int:
     """Return the scalar operations that a party must replay before it can move after a root; 0 between roots.
 
     The states of a segment need all of its steps, and the values of one step all steps before it.
+
+    :param checked: the job's program, or the first of its plan.
+    :param others: the plan's other programs.
+    :param order: the plan's order.
     """
-    if game.phase is Phase.SEGMENT_ROOT:
-        return checked.gas * game.claim.job.steps
-    if game.phase is Phase.STEP_ROOT:
-        return checked.gas * game.step
-    return 0
+    if game.phase not in (Phase.SEGMENT_ROOT, Phase.STEP_ROOT):
+        return 0
+    job = game.claim.job
+    steps = job.steps if game.phase is Phase.SEGMENT_ROOT else game.step
+    operations = [checked.gas, *(summary.gas for summary in others)]
+    return sum(gas * count_runs(order, index, job.first_step, steps) for index, gas in enumerate(operations))
 
 
-def replay_time(checked: ProgramView, game: Game, recomputation: int | None = None) -> int:
+def replay_time(
+    checked: ProgramView, game: Game, recomputation: int | None = None, slowest: Summary | None = None
+) -> int:
     """Return the time that a party needs to replay and hash before the due move, in scalar operations.
 
     The trace of one element is interpreted, operation by operation.
 
     Parties that follow a schedule, which adds ``recomputation`` to each step, store no values. They get another replay
     for each move that opens one, since other disputes may have taken their memory meanwhile.
+
+    :param slowest: with a plan, the program as which every replayed step counts. ``recomputation`` is then its own.
     """
-    return _replay_time(checked, game, checked.gas + (recomputation or 0), recomputation is not None)
+    step = plain_step_time(slowest or checked.summary) + (recomputation or 0)
+    return _replay_time(checked, game, step, recomputation is not None)
 
 
-def replay_overhead(checked: ProgramView, game: Game, recomputation: int | None = None) -> int:
+def replay_overhead(
+    checked: ProgramView, game: Game, recomputation: int | None = None, slowest: Summary | None = None
+) -> int:
     """Return the part of `replay_time` that is not spent in kernels: hashing, interpreting, and beginning steps."""
-    return _replay_time(checked, game, 0, recomputation is not None)
+    summary = slowest or checked.summary
+    return _replay_time(checked, game, plain_step_time(summary) - summary.gas, recomputation is not None)
 
 
-def _replay_time(checked: ProgramView, game: Game, kernel_time: int, recomputes: bool) -> int:
-    """Return `replay_time` for steps whose kernels take ``kernel_time``."""
+def _replay_time(checked: ProgramView, game: Game, step: int, recomputes: bool) -> int:
+    """Return `replay_time` for steps that take ``step`` each."""
     if game.phase not in (Phase.SEGMENT_ROOT, Phase.STEP_ROOT, Phase.TRACE_ROOT) and not recomputes:
         return 0
-    step = plain_step_time(checked.summary) - checked.gas + kernel_time
     if game.phase is Phase.SEGMENT_ROOT:
         return step * game.claim.job.steps
     if game.phase is Phase.STEP_ROOT:

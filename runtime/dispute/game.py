@@ -5,6 +5,8 @@ is. Every width and depth is derived from the program and the job. Each new root
 both sides know already, so that the tree explains what was claimed and nothing else. ``docs/design/disputes.md``
 argues why a false claim always loses against an honest challenger and a true one never loses.
 
+If the job names a plan, everything below the segment's tree is about the program of the disputed step (`program_of`).
+
 ::
 
     segment --- s_i ---> step --- value ---> tensor --- chunk, element ---> trace --- group ---> leaf
@@ -19,6 +21,7 @@ from typing import Any
 from solvent.runtime.codec import Hash, encode, replace
 from solvent.runtime.commitments import CHUNK_BYTES, ITEM_BYTES, chunk_count, chunk_leaf, registers_leaf
 from solvent.runtime.dispute.leaf import (
+    global_step,
     holds_element,
     judge_group,
     judge_operand,
@@ -49,8 +52,10 @@ from solvent.runtime.dispute.moves import (
 )
 from solvent.runtime.dispute.records import NO_HASH, Cursor, Descent, Game, Verdict
 from solvent.runtime.trees import FAN_LEVELS, depth_of, real_width, root_of_descendants, verify_path
+from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.job import Claim
+from solvent.runtime.vm.plan import StepPlan, StepPrograms
 from solvent.runtime.vm.types import read_element
 
 NEVER_DISPUTED = (Level.SEGMENT, Level.TRACE)
@@ -89,10 +94,25 @@ def turn(game: Game) -> Party:
     return TURN[game.phase]
 
 
-def validate_move(game: Game, checked: ProgramView, move: Move, mover: Party) -> None:
+def program_of(game: Game, plan: StepPlan | None) -> bytes:
+    """Return the root of the program that a game's next move is about, given the plan that its job names, if any.
+
+    Until a step is disputed, the moves read no program, and the plan's first stands in.
+    """
+    if plan is None:
+        return game.claim.job.program
+    return plan.programs[plan.order[global_step(game) % len(plan.order)] if game.step else 0]
+
+
+def checked_of(game: Game, steps: StepPrograms) -> CheckedProgram:
+    """Return that one of a job's programs which `program_of` names."""
+    return steps.at(global_step(game)) if game.step else steps.first
+
+
+def validate_move(game: Game, checked: ProgramView, move: Move, mover: Party, plan: StepPlan | None = None) -> None:
     """Raise `InvalidMove` unless ``move`` is of the kind that is due, from the party that is due, and not too large."""
-    if checked.root != game.claim.job.program:
-        raise InvalidMove(f"the dispute is about program {game.claim.job.program.hex()}, not {checked.root.hex()}")
+    if checked.root != (disputed := program_of(game, plan)):
+        raise InvalidMove(f"the dispute is about program {disputed.hex()}, not {checked.root.hex()}")
     if mover is not turn(game):
         raise InvalidMove(f"it is the {turn(game)}'s turn ({game.phase}), not the {mover}'s")
     if type(move) is not EXPECTED[game.phase]:
@@ -102,9 +122,15 @@ def validate_move(game: Game, checked: ProgramView, move: Move, mover: Party) ->
         raise InvalidMove(f"the move has {size} bytes; at most {MAX_MOVE_BYTES} are allowed")
 
 
-def apply_move(game: Game, checked: ProgramView, move: Move, mover: Party) -> Game | Verdict:
-    """Return the game after a legal move, or the verdict it leads to. Raises `InvalidMove` and changes nothing else."""
-    validate_move(game, checked, move, mover)
+def apply_move(
+    game: Game, checked: ProgramView, move: Move, mover: Party, plan: StepPlan | None = None
+) -> Game | Verdict:
+    """Return the game after a legal move, or the verdict it leads to. Raises `InvalidMove` and changes nothing else.
+
+    :param checked: the program that `program_of` names.
+    :param plan: the plan that the job names, if it names one.
+    """
+    validate_move(game, checked, move, mover, plan)
     return _APPLY[game.phase](game, checked, move)
 
 

@@ -73,6 +73,8 @@ PERMITTED = {
             "submit_with_options",
             "submit_with_requirements",
             "submit_with_frozen",
+            "submit_with_plan",
+            "store_program",
             "place_data",
             "place_unhosted",
             "locate",

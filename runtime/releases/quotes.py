@@ -9,15 +9,17 @@ from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.tasks import NO_OPTIONS, OPTIONS_SINCE, Estimate, Options, TaskSpec
 from solvent.runtime.pallets.tasks.eligibility import Eligibility, Job
 from solvent.runtime.pallets.tasks.footprints import include_audit
+from solvent.runtime.pallets.tasks.outlines import PLAN, build_outline
 from solvent.runtime.pallets.tasks.pool import estimate_pool
 from solvent.runtime.pallets.tasks.private import PRIVATE_SINCE
-from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.programs import check_bytes, check_steps
 from solvent.runtime.pallets.tasks.required_version import KEEPERS_SINCE, compute_required_version, list_programs
 from solvent.runtime.pallets.tasks.reserves import compute_reserves
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.releases.versions import as_of
 from solvent.runtime.state import State
+from solvent.runtime.vm.plan import unpack_steps
 from solvent.runtime.vm.program import MAX_NODES
 
 SORTITION_SINCE = 4
@@ -33,10 +35,26 @@ def price_as_of(
 ) -> tuple[TaskSpec, Estimate]:
     """Return the spec and the price of a submission: its encoded spec, training program and init program.
 
+    The training program may be an encoded `PackedPlan`.
+
     :raises NoOptions: if runtime version ``rules`` has no options.
     :raises DispatchError: if the chain would refuse the submission.
     """
     validate, carried = as_of(rules, tasks.validate_submission), tasks.carried_bytes(network.block)
+    spec, training, init = submission
+    try:
+        packed = unpack_steps(training)
+        outline = build_outline(check_steps(training), options.recompute) if len(packed.programs) > 1 else None
+    except ProgramError as error:
+        raise tasks.InvalidProgram(str(error)) from None
+    if outline is not None:
+        if rules < tasks.PLANS_SINCE:
+            raise tasks.InvalidSpec(
+                f"{PLAN.name} needs runtime version {PLAN.since}, and this network runs version {rules}: "
+                "give all batches one shape, or submit the task after the runtime upgrade"
+            )
+        terms = network.market, rules, 5 * MAX_NODES, carried, options, network.blobs
+        return validate(spec, packed.programs[0], init, *terms, outline.plan, outline.others)
     if rules >= tasks.MODELS_SINCE:
         return validate(*submission, network.market, rules, 5 * MAX_NODES, carried, options, network.blobs)
     if options == NO_OPTIONS:
@@ -71,10 +89,11 @@ def pool_as_of(
         return None
     spec, price = price_as_of(rules, submission, network, options)
     _, program_bytes, init_bytes = submission
-    program = check_bytes(program_bytes)
+    steps = check_steps(program_bytes)
+    program = steps.first
     init = check_bytes(init_bytes) if spec.init_program else None
     derived = derive_programs(spec, program, network.market.noise_replays)
-    needed = compute_required_version(spec, program, init, derived, options)
+    needed = compute_required_version(spec, steps, init, derived, options)
     if options.full_audit and rules >= KEEPERS_SINCE:
         needed = max(needed, KEEPERS_SINCE)
     if omits_frozen:
@@ -82,7 +101,7 @@ def pool_as_of(
     start = [blobs.Item(bytes(32), kind.bytes) for _, _, kind in (init or program).start_state]
     reserves = as_of(rules, compute_reserves)(spec, price, program, network, options)
     try:
-        footprint = tasks.compute_footprint(spec, list_programs(program, init, derived), start, options.recompute)
+        footprint = tasks.compute_footprint(spec, list_programs(steps, init, derived), start, options.recompute)
     except ProgramError as error:  # a deep program has a price even without a schedule
         raise tasks.InvalidSpec(str(error)) from None
     job = Job(

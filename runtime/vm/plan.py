@@ -9,15 +9,20 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from itertools import accumulate, pairwise
 
-from solvent.runtime.codec import Hash, Record, encode
+from solvent.runtime.codec import Hash, Record, decode, encode, replace
+from solvent.runtime.errors import CodecError, ProgramError
 from solvent.runtime.trees import hash_tagged
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.check import CheckedProgram, check_job
+from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.operator_base import require
+from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES
 
 MAX_PROGRAMS = 8
 MAX_ORDER = 256 * 1024
 """The longest order, in steps. A longer training repeats its order."""
+MAX_PACKED_BYTES = MAX_PROGRAMS * MAX_EXACT_PROGRAM_BYTES + 2 * MAX_ORDER
 
 
 class StepPlan(Record):
@@ -27,6 +32,36 @@ class StepPlan(Record):
     """The roots of 2 to `MAX_PROGRAMS` different programs."""
     order: bytes
     """One index into ``programs`` for each step. It uses every program."""
+
+
+class PackedPlan(Record):
+    """A `StepPlan` with its programs' encodings in place of their roots. No reader can mistake it for a program."""
+
+    programs: tuple[bytes, ...]
+    """The encoded programs."""
+    order: bytes
+    """The plan's order."""
+
+
+_PACKED_PREFIX = encode(PackedPlan((), b"")).removesuffix(encode(()) + encode(b""))
+
+
+def is_plan(data: bytes) -> bool:
+    """Return whether bytes are meant as a `PackedPlan`, and not as one program."""
+    return data.startswith(_PACKED_PREFIX)
+
+
+def unpack_steps(data: bytes) -> PackedPlan:
+    """Return the programs and the order in an encoded program or `PackedPlan`, unchecked. Raises `ProgramError`."""
+    if not is_plan(data):
+        return PackedPlan((data,), b"\0")
+    try:
+        packed: PackedPlan = decode(data, PackedPlan, max_bytes=MAX_PACKED_BYTES)
+    except CodecError as error:
+        raise ProgramError(f"not a plan of step programs: {error}") from None
+    count = len(packed.programs)
+    require(2 <= count <= MAX_PROGRAMS, f"a plan has 2 to {MAX_PROGRAMS} programs, not {count}")
+    return packed
 
 
 def compute_plan_root(plan: StepPlan) -> bytes:
@@ -53,6 +88,13 @@ def count_runs(order: bytes, program: int, first_step: int, steps: int) -> int:
     return order.count(program, start) + whole_cycles + order.count(program, 0, end)
 
 
+def sum_between(order: bytes, costs: Sequence[int], bounds: Sequence[int]) -> list[int]:
+    """Return the cost of the global steps from each of ``bounds`` to the next, given a step's cost in each program."""
+    totals = list(accumulate(map(costs.__getitem__, order), initial=0))
+    before = [step // len(order) * totals[-1] + totals[step % len(order)] for step in bounds]
+    return [end - start for start, end in pairwise(before)]
+
+
 def describe_interface(program: CheckedProgram) -> tuple[object, ...]:
     """Return what the programs of a plan must share: inputs, state, metrics, and the tensors that pass unchanged.
 
@@ -61,6 +103,20 @@ def describe_interface(program: CheckedProgram) -> tuple[object, ...]:
     state = tuple((name, kind, value if value < len(program.inputs) else -1) for name, value, kind in program.state)
     metrics = tuple((metric.name, program.values[metric.value]) for metric in program.metrics)
     return program.inputs, state, metrics
+
+
+def hash_interface(program: CheckedProgram) -> bytes:
+    """Return the tagged hash of `describe_interface`."""
+    return hash_tagged(b"solvent:shared", encode(describe_interface(program)))
+
+
+def require_one_interface(interfaces: Sequence[object]) -> None:
+    """Raise `ProgramError` unless the interfaces of a plan's programs, or their hashes, are all equal."""
+    for index, interface in enumerate(interfaces):
+        require(
+            interface == interfaces[0],
+            f"program {index} of the plan differs from program 0 in its inputs, state, metrics or unchanged tensors",
+        )
 
 
 @dataclass(frozen=True)
@@ -107,10 +163,12 @@ class StepPrograms:
 def join_programs(programs: Sequence[CheckedProgram], order: bytes) -> StepPrograms:
     """Return the step programs of a plan. Raises `ProgramError` unless it is well formed, and they share one state."""
     validate_plan(StepPlan(tuple(program.root for program in programs), order))
-    interface = describe_interface(programs[0])
-    for index, program in enumerate(programs[1:], 1):
-        require(
-            describe_interface(program) == interface,
-            f"program {index} of the plan differs from program 0 in its inputs, state, metrics or unchanged tensors",
-        )
+    require_one_interface([describe_interface(program) for program in programs])
     return StepPrograms(tuple(programs), order)
+
+
+def check_steps_job(steps: StepPrograms, job: Job) -> None:
+    """Check that a job names these step programs, and supplies what they read. Raises `ProgramError`."""
+    require(job.program == steps.root, "the job is about another program")
+    for program in steps.programs:
+        check_job(program, replace(job, program=program.root))

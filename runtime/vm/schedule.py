@@ -36,7 +36,7 @@ KEPT_BYTES = 1 << 30
 """Activations are recomputed only if the backward pass reads more than this."""
 LARGE_STEP_BYTES = 1 << 31
 """A step whose values have more bytes than this together follows its schedule by default."""
-CACHED = 4
+CACHED = 10
 MOST_WORK = 4
 """A program has no schedule if it would take more than this many times its gas, which is all that is paid."""
 GAS_PER_LAUNCH = 1000

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from solvent.runtime.codec import U32, U63, AccountId, Record, encode, replace
-from solvent.runtime.dispute.game import apply_move, turn
+from solvent.runtime.dispute.game import apply_move, program_of, turn
 from solvent.runtime.dispute.moves import Move, OpenOperand, OpenValue, Party, PostGroup
 from solvent.runtime.dispute.records import Cursor, Game, Verdict
 from solvent.runtime.pallet import Context
@@ -51,9 +51,16 @@ def weigh_play(args: Play) -> int:
 
 
 def weigh_game(state: State, args: Play) -> int:
-    """Return the weight of opening the disputed program, which every move needs."""
+    """Return the weight of opening the disputed program, which every move needs.
+
+    With a plan, that is the first program and the largest of the others: the move that selects a step opens two.
+    """
     game = GAMES.get(state, args.dispute)
-    return 0 if game is None else tasks.weigh_program(state, game.claim.job.program)
+    if game is None:
+        return 0
+    plan = tasks.PLANS.get(state, game.claim.job.program)
+    others = [tasks.weigh_program(state, root) for root in plan.programs[1:]] if plan else []
+    return tasks.weigh_program(state, game.claim.job.program) + max(others, default=0)
 
 
 @PALLET.call(weight=weigh_play, operational=may_play, load=weigh_game, free=may_play)
@@ -68,8 +75,9 @@ def play(ctx: Context, origin: AccountId, args: Play) -> None:
         raise StaleMove(f"move {args.number} of dispute {args.dispute}, which has {dispute.moves}")
     if mover is turn(game) and ctx.clock >= dispute.deadline:
         raise ClockEmpty(f"the {mover}'s clock was empty at clock height {dispute.deadline}")
-    program = tasks.checked_program(ctx, game.claim.job.program)
-    after = apply_move(game, program, args.move, mover)
+    plan = tasks.PLANS.get(ctx.state, game.claim.job.program)
+    program = tasks.checked_program(ctx, program_of(game, plan))
+    after = apply_move(game, program, args.move, mover, plan)
     if mover is Party.CHALLENGER:
         replenish_bond(ctx, args.dispute, dispute, weigh_game(ctx.state, args))
     bill_challenger(ctx, args.dispute, dispute)

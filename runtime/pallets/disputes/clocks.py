@@ -10,13 +10,14 @@ Without these additions, a cheat would move whenever its opponent has just switc
 Time for replays comes on top. Each root that is due costs both parties a replay: the defender to answer, and the
 challenger to compare. A party does a task's replays one after the other, and none of its clocks in that task runs until
 it has had time for all of them. Otherwise sham disputes about the segments of a very large task would overload it.
+With a plan, every replayed step gets the time of the slowest program.
 """
 
 from __future__ import annotations
 
 from solvent.runtime.codec import replace
 from solvent.runtime.dispute.bounds import ROOT_PHASES, is_first_reveal, replay_gas, replay_overhead, replay_time
-from solvent.runtime.dispute.game import turn
+from solvent.runtime.dispute.game import program_of, turn
 from solvent.runtime.dispute.moves import Party, Phase
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallet import Context
@@ -33,6 +34,7 @@ from solvent.runtime.pallets.disputes.storage import (
 from solvent.runtime.pallets.tasks.storage import RECOMPUTATION
 from solvent.runtime.parameters import day_blocks, hour_blocks, week_blocks
 from solvent.runtime.state import State
+from solvent.runtime.vm.check import Summary
 from solvent.runtime.vm.gas import gas_units
 
 OVERHEAD_MARGIN = 2
@@ -45,15 +47,23 @@ def replay_blocks(ctx: Context, game: Game, speed: int = 0) -> int:
     That speed is the kernels'. The overhead is added at the network's speed, or a submitter could ask for a high speed
     and dispute long sums, which every worker interprets slowly.
     """
-    root = game.claim.job.program
-    program = tasks.checked_program(ctx, root)
-    recomputation = RECOMPUTATION.get(ctx.state, root)
+    plan = tasks.PLANS.get(ctx.state, game.claim.job.program)
+    program = tasks.checked_program(ctx, program_of(game, plan))
+    roots = (program.root,) if plan is None else plan.programs
+    paces = [(RECOMPUTATION.get(ctx.state, root), _require_summary(ctx.state, root)) for root in roots]
     network_speed = parameters(ctx.state).gas_per_block
     task_speed = max(network_speed, speed)
-    time = gas_units(replay_time(program, game, recomputation))
-    overhead = gas_units(OVERHEAD_MARGIN * replay_overhead(program, game, recomputation))
+    time = gas_units(max(replay_time(program, game, *pace) for pace in paces))
+    overhead = gas_units(OVERHEAD_MARGIN * max(replay_overhead(program, game, *pace) for pace in paces))
     # time / task_speed + overhead / network_speed, rounded up.
     return -(-(time * network_speed + overhead * task_speed) // (task_speed * network_speed))
+
+
+def _require_summary(state: State, root: bytes) -> Summary:
+    """Return the summary of a program that has been opened, or that a plan names."""
+    summary = tasks.SUMMARIES.get(state, root)
+    assert summary is not None
+    return summary
 
 
 def _preparation_blocks(state: State, task_id: bytes, game: Game) -> int:
@@ -70,7 +80,12 @@ def _preparation_blocks(state: State, task_id: bytes, game: Game) -> int:
 
 def due_gas(ctx: Context, game: Game) -> int:
     """Return the gas of the replay that the due move needs."""
-    return gas_units(replay_gas(tasks.checked_program(ctx, game.claim.job.program), game))
+    root = game.claim.job.program
+    plan = tasks.PLANS.get(ctx.state, root)
+    if plan is None:
+        return gas_units(replay_gas(tasks.checked_program(ctx, root), game))
+    others = [_require_summary(ctx.state, member) for member in plan.programs[1:]]
+    return gas_units(replay_gas(tasks.checked_program(ctx, plan.programs[0]), game, others, plan.order))
 
 
 def put_open_dispute(state: State, number: int, dispute: Dispute, game: Game) -> None:

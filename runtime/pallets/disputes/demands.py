@@ -436,7 +436,7 @@ def state_items(
 
     Raises `WrongState` if the number of roots is wrong.
     """
-    entries = tasks.checked_program(ctx, spec.program).state
+    entries = tasks.checked_program(ctx, tasks.first_program(ctx.state, spec.program)).state
     if roots is not None and len(roots) != len(entries):
         raise WrongState(f"{len(roots)} tensors; the state has {len(entries)}")
     given = roots if roots is not None else (bytes(32),) * len(entries)
@@ -446,7 +446,7 @@ def state_items(
 
 
 def _state_root(ctx: Context, spec: TaskSpec, roots: Sequence[bytes]) -> bytes:
-    entries = tasks.checked_program(ctx, spec.program).state
+    entries = tasks.checked_program(ctx, tasks.first_program(ctx.state, spec.program)).state
     named = (
         (name, tensor_type.dtype, tensor_type.shape, root)
         for (name, _, tensor_type), root in zip(entries, roots, strict=True)

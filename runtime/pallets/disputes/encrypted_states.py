@@ -141,7 +141,7 @@ def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
 
 
 def _tensor_size(ctx: Context, spec: tasks.TaskSpec, item: int) -> int:
-    _, _, tensor_type = tasks.checked_program(ctx, spec.program).state[item]
+    _, _, tensor_type = tasks.checked_program(ctx, tasks.first_program(ctx.state, spec.program)).state[item]
     return tensor_bytes(tensor_type.dtype, tensor_type.shape)
 
 

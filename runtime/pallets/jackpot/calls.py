@@ -136,7 +136,8 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
     root_count = len(witnessed_steps(task.spec, checked))
     if options.full_audit and not root_count:
         raise NotChallengeable(f"the sampled segments {checked} have no inner steps")
-    longest = max(tasks.replayed_gas(task.spec, task.estimate, (segment,)) for segment in checked)
+    operations = tasks.SEGMENT_OPERATIONS.get(ctx.state, args.task)
+    longest = max(tasks.replayed_gas(task.spec, task.estimate, (segment,), operations) for segment in checked)
     bond = max(disputes.compute_bond(ctx.state, task.price * longest), audit.gas * task.spec.price_limit)
     fee = compute_fee(market.witness_fee, task.estimate.verifier_lock, len(betting.sealed))
     balances.transfer(ctx, origin, groups.pot_of(ctx.state, args.task), fee)

@@ -401,7 +401,8 @@ def settle(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) ->
     note_replaced(ctx.state, name, board)
     passed = [audit for audit in board.audits if audit.status == PASSED]
     checked = (checked_segments(task.spec, tasks.options_of(ctx.state, name), audit) for audit in passed)
-    witnessed = sum(witnessed_gas(task.spec, task.estimate, segments) for segments in checked)
+    operations = tasks.SEGMENT_OPERATIONS.get(ctx.state, name)
+    witnessed = sum(witnessed_gas(task.spec, task.estimate, segments, operations) for segments in checked)
     gas_by_verifier = [(audit.verifier, audit.gas) for audit in passed]
     tasks.settle(ctx, task, gas_by_verifier, proof.checkpoints[-1], witnessed, pot_due(ctx.state, task, board.audits))
     close(ctx, name, board, DONE, completed=True)  # after the pay, so that a verifier's tab spares its bond

@@ -26,7 +26,7 @@ from solvent.runtime.pallets.proofs.events import AuditAccepted, ProofRegistered
 from solvent.runtime.pallets.proofs.pools import delete_draws
 from solvent.runtime.pallets.proofs.rewards import funded_jackpot
 from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, is_unstaked
-from solvent.runtime.pallets.proofs.shares import list_sampled
+from solvent.runtime.pallets.proofs.shares import most_expensive_sample
 from solvent.runtime.pallets.proofs.storage import (
     ACCEPTED,
     ACCUSING,
@@ -235,7 +235,8 @@ def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None
     if len(args.seals) != (0 if args.failed else 2) or args.seals != tuple(sorted(args.seals)):
         raise WrongSeal(f"{len(args.seals)} seals: a pass has two in ascending order, a fail none")
 
-    gas = tasks.replayed_gas(task.spec, task.estimate, segments)
+    operations = tasks.SEGMENT_OPERATIONS.get(ctx.state, args.task)
+    gas = tasks.replayed_gas(task.spec, task.estimate, segments, operations)
     if not options.full_audit:  # a segment that every verifier must audit is rare, and not in an exact task's price
         gas = min(gas, task.estimate.audit_gas)
     if args.failed:
@@ -246,8 +247,8 @@ def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None
         deadline = ctx.number  # not the verifier's: the hook looks for the beacon from then on
     jackpot = audit.jackpot
     if not groups.is_private(ctx.state, args.task):
-        sample = list_sampled(task.spec, segments)[: task.spec.audits] if options.full_audit else segments
-        witnessed = witnessed_gas(task.spec, task.estimate, sample)
+        sample = most_expensive_sample(task.spec, segments, operations) if options.full_audit else segments
+        witnessed = witnessed_gas(task.spec, task.estimate, sample, operations)
         offered = compute_jackpot(ctx.state, witnessed * task.spec.price_limit)
         jackpot = min(offered, funded_jackpot(ctx.state, task, board.audits))
     audit = replace(

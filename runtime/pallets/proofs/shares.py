@@ -56,6 +56,17 @@ def list_sampled(spec: TaskSpec, segments: Sequence[int]) -> list[int]:
     return training[:-1] if len(training) > 1 and segment_steps(spec, training[-1]) == 1 else training
 
 
+def most_expensive_sample(spec: TaskSpec, segments: Sequence[int], operations: Sequence[int] | None) -> list[int]:
+    """Return the sample of a verifier's ``segments`` that costs most to replay. A jackpot is fixed before the draw.
+
+    :param operations: `tasks.SEGMENT_OPERATIONS` of a task with a plan.
+    """
+    sampled = list_sampled(spec, segments)
+    if operations:
+        sampled.sort(key=lambda segment: -operations[segment - 1])
+    return sampled[: spec.audits]
+
+
 def checked_segments(spec: TaskSpec, options: Options, audit: Audit) -> tuple[int, ...]:
     """Return the segments that an audit's opened witness covers, and that whistleblowers therefore replay.
 

@@ -41,13 +41,17 @@ def witnessed_steps(spec: TaskSpec, segments: Sequence[int]) -> list[tuple[int, 
     return [(segment, step) for segment in segments for step in inner_steps(segment_steps(spec, segment))]
 
 
-def witnessed_gas(spec: TaskSpec, estimate: Estimate, segments: Sequence[int]) -> int:
+def witnessed_gas(
+    spec: TaskSpec, estimate: Estimate, segments: Sequence[int], operations: Sequence[int] | None = None
+) -> int:
     """Return the gas of auditing those segments that have inner steps, whose replay a witness can show.
 
     Jackpots follow from it, and so does what a task pays into the jackpot pool.
+
+    ``operations`` are as for `replayed_gas`.
     """
     inner = [segment for segment in segments if segment and inner_steps(segment_steps(spec, segment))]
-    return replayed_gas(spec, estimate, inner)
+    return replayed_gas(spec, estimate, inner, operations)
 
 
 def witness_root(verifier: bytes, roots: Sequence[bytes]) -> bytes:

@@ -11,6 +11,8 @@ Storage
 - `TASKS`: each task's spec, price, status, escrow and payments, by its id, which is the hash of its spec.
 - By program root: the `PROGRAMS` that tasks run, their `SUMMARIES`, `INDEXES`, `DISTINCT` nodes, `RECOMPUTATION` time
   and number of `USES`.
+- For plans: the `PLANS` by their roots, the `FACTS` of their programs, `STORED_UNTIL` and its `EXPIRIES`, and each
+  task's `SEGMENT_OPERATIONS`.
 - The roots of the programs that are derived for a tolerant task: `AUDIT_PROGRAMS` and `DERIVED`.
 - `DRAWABLE`: the waiting tasks whose beacon is fixed. `PASSED`: the workers that were away, or lacked the data.
 - Fixed at submission: `OPTIONS`, `REQUIREMENTS`, `STARTS`, `NEEDS`, `FOOTPRINTS`, `RESERVES`,
@@ -25,7 +27,8 @@ Storage
 Calls
 -----
 - Anybody: ``submit`` and ``submit_counted`` (`calls`), ``submit_for`` (`private`), ``submit_with_options``,
-  ``submit_with_requirements`` and ``submit_with_frozen`` (`options`). All go through `calls.enter`.
+  ``submit_with_requirements``, ``submit_with_frozen`` and ``submit_with_plan`` (`options`). All go through
+  `calls.enter`. Before the last, ``store_program`` (`stored_programs`).
 - The submitter: ``place_data``, ``place_unhosted`` and ``cancel`` (`calls`, `placing`), ``locate`` (`locations`),
   ``name`` (`names`).
 - The solver: ``accept``, ``decline`` and ``heartbeat`` (`calls`), ``attach_losses`` (`curves`).
@@ -61,7 +64,7 @@ that was away or lacked the data counts towards neither (`lifecycle.pass_over`).
 
 Other modules
 -------------
-- What a task is: `spec`, `programs`, `start_states`, `frozen`, `models`, `size_limits`, `tolerance`.
+- What a task is: `spec`, `programs`, `outlines`, `start_states`, `frozen`, `models`, `size_limits`, `tolerance`.
 - What it costs: `pricing`, `minimum_prices`, `window`, `speed`, `terms`.
 - What its workers lock, and what that deters: `stakes`, `reserves`, `assurance`.
 - Who can be drawn: `eligibility`, `candidates`, `pool`, `footprints`, `required_version`.
@@ -99,11 +102,12 @@ from solvent.runtime.pallets.tasks.accounting import (
 from solvent.runtime.pallets.tasks.names import NAMES, NAMES_SINCE, BadName, Name, Named
 from solvent.runtime.pallets.tasks.required_version import required_version_of, newest_feature, require_feature
 from solvent.runtime.pallets.tasks.pricing import (
-    Estimate, carried_bytes, estimate, minimum_training_blocks, replayed_gas, segment_gas,
+    Estimate, carried_bytes, estimate, list_segment_operations, minimum_training_blocks, replayed_gas, segment_gas,
+    skew_of,
 )
 from solvent.runtime.pallets.tasks.programs import (
     check_weight, checked_program, find_program, store_derived_program, state_root_of, weigh_check, weigh_program,
-    weigh_tensors,
+    first_program, weigh_tensors,
 )
 from solvent.runtime.pallets.tasks.reserves import dispute_bond, longest_replay, reservation_of
 from solvent.runtime.pallets.tasks.spec import (
@@ -123,7 +127,11 @@ from solvent.runtime.pallets.tasks.storage import (
 from solvent.runtime.pallets.tasks.terms import change_market, terms_of
 from solvent.runtime.pallets.tasks.curves import CURVES, CURVES_SINCE, MAXIMUM_CURVE_STEPS, AttachLosses
 from solvent.runtime.pallets.tasks.options import (
-    SubmitWithFrozen, SubmitWithOptions, SubmitWithRequirements, weigh_options,
+    SubmitWithFrozen, SubmitWithOptions, SubmitWithPlan, SubmitWithRequirements, weigh_options, weigh_planning,
+)
+from solvent.runtime.pallets.tasks.outlines import PLANS_SINCE, ProgramFacts
+from solvent.runtime.pallets.tasks.stored_programs import (
+    UNUSED_BLOCKS, StoreProgram, compute_deposit, is_stored, weigh_storing,
 )
 from solvent.runtime.pallets.tasks.frozen import FROZEN_SINCE
 from solvent.runtime.pallets.tasks.models import (
@@ -134,4 +142,5 @@ from solvent.runtime.pallets.tasks.eligibility import Reason
 from solvent.runtime.pallets.tasks.pool import Exclusion, Pool, PoolEstimate
 from solvent.runtime.pallets.tasks.storage import (
     FROZEN, NO_REQUIREMENTS, PASSED, REQUIREMENTS, REQUIREMENTS_SINCE, Requirements, requirements_of,
+    FACTS, PLANS, SEGMENT_OPERATIONS, UnknownProgram,
 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from solvent.runtime.amounts import show_amount
 from solvent.runtime.codec import U32, U63, Record
 from solvent.runtime.market_parameters import PARTS, MarketParameters
-from solvent.runtime.pallets.tasks.pricing import Estimate, coverage_of
+from solvent.runtime.pallets.tasks.pricing import Estimate, coverage_of, skew_of
 from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, TOLERANT, Options, TaskSpec
 from solvent.runtime.pallets.tasks.stakes import detection_of_one, deterred_gain, deterring_stake
 
@@ -29,22 +29,26 @@ class Assurance(Record):
     """The assurance in one sentence."""
 
 
-def compute_deterred_value(stake: int, price: int, coverage: tuple[int, int, int], market: MarketParameters) -> int:
+def compute_deterred_value(
+    stake: int, price: int, coverage: tuple[int, int, int], market: MarketParameters, skew: int = PARTS
+) -> int:
     """Return the largest value of tampering that loses on average, also where verifiers collude.
 
     `deterred_gain` takes each replay for a chance of its own. But a verifier that colludes passes all its segments, so
     a solver that trains nothing is caught only as often as in a task of one segment.
     """
     _, _, verifiers = coverage
-    without_collusion = deterred_gain(stake, price, *coverage, market)
+    without_collusion = deterred_gain(stake, price, *coverage, market, skew)
     with_collusion = deterred_gain(stake, price, segments=1, audits=1, verifiers=verifiers, market=market)
     return min(without_collusion, with_collusion)
 
 
-def compute_deterring_stake(value: int, price: int, coverage: tuple[int, int, int], market: MarketParameters) -> int:
+def compute_deterring_stake(
+    value: int, price: int, coverage: tuple[int, int, int], market: MarketParameters, skew: int = PARTS
+) -> int:
     """Return the least stake whose `compute_deterred_value` is ``value`` or more."""
     _, _, verifiers = coverage
-    without_collusion = deterring_stake(value, price, *coverage, market)
+    without_collusion = deterring_stake(value, price, *coverage, market, skew)
     with_collusion = deterring_stake(value, price, segments=1, audits=1, verifiers=verifiers, market=market)
     return max(without_collusion, with_collusion)
 
@@ -55,7 +59,8 @@ def assurance_of(
     """Return the assurance of a task with this price."""
     coverage = coverage_of(spec, options)
     stake = estimate.solver_lock
-    deterred = 0 if spec.mode == TOLERANT else deterred_gain(stake, estimate.solver_fee, *coverage, market)
+    skew = skew_of(spec, estimate)
+    deterred = 0 if spec.mode == TOLERANT else deterred_gain(stake, estimate.solver_fee, *coverage, market, skew)
     detection = detection_of_one(*coverage, PARTS)
     return Assurance(
         level=FULL if options.full_audit else SAMPLED,

@@ -25,18 +25,24 @@ from solvent.runtime.pallets.tasks.lifecycle import (
     seek_profile,
 )
 from solvent.runtime.pallets.tasks.models import price_model, store_model
+from solvent.runtime.pallets.tasks.outlines import Outline, ProgramFacts
 from solvent.runtime.pallets.tasks.placing import PlaceData, PlaceUnhosted, place_inputs, weigh_placing, weigh_unhosted
-from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate
+from solvent.runtime.pallets.tasks.pricing import (
+    FETCHED_BYTES,
+    Estimate,
+    carried_bytes,
+    estimate,
+    list_segment_operations,
+)
 from solvent.runtime.pallets.tasks.programs import (
     check_bytes,
+    check_submitted,
     check_weight,
     count_weighed_bytes,
     put_program,
-    require_indexable,
 )
 from solvent.runtime.pallets.tasks.pruning import use_programs
 from solvent.runtime.pallets.tasks.required_version import (
-    list_programs,
     newest_feature,
     require_feature,
     store_version_and_footprint,
@@ -65,11 +71,13 @@ from solvent.runtime.pallets.tasks.storage import (
     LOOKS,
     OPTIONS,
     PALLET,
+    PLANS,
     POOLED,
     PROFILING,
     PROGRESS,
     PROVED,
     RETRIES,
+    SEGMENT_OPERATIONS,
     STARTS,
     TASKS,
     TRAINING,
@@ -90,6 +98,7 @@ from solvent.runtime.pallets.tasks.storage import (
     Task,
     WrongStatus,
 )
+from solvent.runtime.pallets.tasks.stored_programs import refund_deposit, require_facts
 from solvent.runtime.pallets.tasks.terms import store_terms
 from solvent.runtime.pallets.tasks.tolerance import (
     DERIVED_BYTES,
@@ -99,8 +108,9 @@ from solvent.runtime.pallets.tasks.tolerance import (
     derive_programs,
 )
 from solvent.runtime.state import State
-from solvent.runtime.vm.check import bound_distinct, looks_deep
-from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES, MAX_NODES
+from solvent.runtime.vm.check import bound_distinct
+from solvent.runtime.vm.plan import StepPlan
+from solvent.runtime.vm.program import MAX_NODES
 from solvent.runtime.weights import CALLS
 
 MAXIMUM_SPEC_BYTES = 64 * 1024
@@ -115,7 +125,7 @@ class Submit(Record):
     spec: bytes
     """The encoded `TaskSpec`."""
     program: bytes
-    """The encoded program of one training step."""
+    """The encoded program of one training step; with a plan, its first program."""
     init_program: bytes
     """The encoded program of the initialisation; empty if the spec names none."""
     start: tuple[Hash, ...]
@@ -203,17 +213,27 @@ def submit_counted(ctx: Context, origin: AccountId, args: SubmitCounted) -> None
     enter(ctx, origin, args.submission, args.distinct_nodes)
 
 
-def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options: Options = NO_OPTIONS) -> bytes:
+def enter(
+    ctx: Context,
+    origin: AccountId,
+    args: Submit,
+    distinct: int,
+    options: Options = NO_OPTIONS,
+    plan: StepPlan | None = None,
+) -> bytes:
     """Validate and price a new task, hold its escrow, store and queue it, and return its id.
 
     :param distinct: the number of distinct nodes whose check the call has paid for.
+    :param plan: the well-formed plan that the spec names, if it names one.
     """
     network = system.parameters(ctx.state)
     version = system.RUNTIME_VERSION.get(ctx.state)
     market = network.market
     carried = carried_bytes(network.block)
+    others = () if plan is None else require_facts(ctx.state, plan, options.recompute)
+    encoded = args.spec, args.program, args.init_program
     spec, priced = validate_submission(
-        args.spec, args.program, args.init_program, market, version, distinct, carried, options, network.blobs
+        *encoded, market, version, distinct, carried, options, network.blobs, plan, others
     )
 
     task_id = compute_task_id(spec)
@@ -230,6 +250,12 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
         OPTIONS.put(ctx.state, task_id, options)
     store_reserves(ctx.state, spec, priced, program)
     start = check_start(ctx.state, spec, init or program, args.start)
+    outline = Outline(program, plan, others)
+    if plan is not None:
+        PLANS.put(ctx.state, spec.program, plan)
+        SEGMENT_OPERATIONS.put(ctx.state, task_id, list_segment_operations(spec, outline))
+        for root in plan.programs:
+            refund_deposit(ctx, origin, root)
     balances.hold(ctx, origin, escrow_reason(task_id), priced.escrow)
 
     put_program(ctx.state, args.program)
@@ -244,9 +270,14 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
             put_program(ctx.state, data)
     use_programs(ctx.state, task_id, spec)
     store_terms(ctx.state, task_id)
-    store_version_and_footprint(ctx.state, spec, program, init, derived)
+    store_version_and_footprint(ctx.state, spec, outline, init, derived)
     store_model(ctx.state, spec, program, init)
+    _queue_task(ctx, origin, task_id, spec, priced)
+    return task_id
 
+
+def _queue_task(ctx: Context, origin: AccountId, task_id: bytes, spec: TaskSpec, priced: Estimate) -> None:
+    """Announce a new task, and let it wait for its first worker."""
     ctx.deposit(
         Submitted(
             task=task_id,
@@ -283,7 +314,6 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
         seek_profile(ctx, task, "submitted")
     else:
         enter_pool(ctx, task, "submitted")
-    return task_id
 
 
 @PALLET.call(weight=CALLS["tasks.place_data"], load=weigh_placing)
@@ -392,6 +422,8 @@ def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it 
     carried: int = FETCHED_BYTES,
     options: Options = NO_OPTIONS,
     storage: BlobParameters | None = None,
+    plan: StepPlan | None = None,
+    others: tuple[ProgramFacts, ...] = (),
 ) -> tuple[TaskSpec, Estimate]:
     """Return the spec and the price of a submission. It reads no state, and the RPC's ``tasks_estimate`` uses it too.
 
@@ -399,6 +431,8 @@ def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it 
     :param distinct: the most distinct nodes that the programs may have together. Each has at most `MAX_NODES`.
     :param carried: the bytes that workers transfer per block (`carried_bytes`). It affects deadlines, not prices.
     :param storage: the limits and the price for keeping the model. Without them, the price leaves that out.
+    :param plan: the plan that the spec names, if it names one. ``program_bytes`` is then its first program.
+    :param others: the facts of the plan's other programs.
     :raises InvalidSpec: if the spec is malformed, out of bounds or does not fit its programs, or the model is too big.
     :raises InvalidProgram: if a program is invalid, or there are too many distinct nodes.
     """
@@ -409,30 +443,25 @@ def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it 
     except (CodecError, ProgramError) as error:
         raise InvalidSpec(str(error)) from None
     try:
-        if max(len(program_bytes), len(init_bytes)) > MAX_EXACT_PROGRAM_BYTES:
-            raise ProgramError(f"a program has more than {MAX_EXACT_PROGRAM_BYTES} bytes")
-        program = check_bytes(program_bytes, min(distinct, MAX_NODES))
+        program = check_submitted(program_bytes, distinct, options.recompute)
         distinct -= program.distinct_nodes
-        init = check_bytes(init_bytes, min(distinct, MAX_NODES)) if spec.init_program else None
+        init = check_submitted(init_bytes, distinct, options.recompute) if spec.init_program else None
         distinct -= init.distinct_nodes if init else 0
-        for checked, data in zip(list_programs(program, init, None), (program_bytes, init_bytes), strict=False):
-            require_indexable(checked)
-            if options.recompute and looks_deep(data) and not checked.is_deep:  # nobody has paid for its schedule
-                raise ProgramError("the program's attributes spell the tags of further records: change them")
     except ProgramError as error:
         raise InvalidProgram(str(error)) from None
     if init_bytes and not spec.init_program:
         raise InvalidProgram("the submission has an init program that the spec does not name")
+    outline = Outline(program, plan, others)
     try:
-        validate_programs(spec, program, init)
+        validate_programs(spec, outline, init)
         derived = derive_programs(spec, program, market.noise_replays)
         if derived is not None:
             for data in derived:
                 distinct -= check_bytes(data, distinct).distinct_nodes
-        require_feature(newest_feature(spec, program, init, derived, options), rules)
+        require_feature(newest_feature(spec, outline, init, derived, options), rules)
         work = audit_work(derived, market.noise_replays)
         model_fee = 0 if storage is None else price_model(program, init, storage)
-        return spec, estimate(spec, program, init, market, work, carried, options, model_fee)
+        return spec, estimate(spec, outline, init, market, work, carried, options, model_fee)
     except ProgramError as error:
         raise InvalidSpec(str(error)) from None
 

@@ -3,6 +3,8 @@
 A footprint follows from the spec and the programs, and is fixed at submission, so a submitter cannot change a draw's
 candidates later. Workers reserve by the same numbers. For a deep program that recomputes, the chain has only a lower
 bound (`bound_footprint`), so a drawn worker may still have to decline.
+
+The programs of a plan share the memory for their values, so the largest counts. Only their bookkeeping adds up.
 """
 
 from __future__ import annotations
@@ -12,6 +14,14 @@ from collections.abc import Callable, Sequence
 from solvent.runtime.codec import U63, Hash, Record
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.blobs import Item
+from solvent.runtime.pallets.tasks.outlines import (
+    Outline,
+    ScheduleFacts,
+    Training,
+    bound_schedule,
+    build_outline,
+    measure_schedule,
+)
 from solvent.runtime.pallets.tasks.pricing import (
     MAXIMUM_AMOUNT,
     checkpoint_bytes,
@@ -22,8 +32,7 @@ from solvent.runtime.pallets.tasks.pricing import (
 from solvent.runtime.pallets.tasks.spec import Options, TaskSpec, segment_count
 from solvent.runtime.pallets.tasks.storage import PALLET
 from solvent.runtime.state import Map, State
-from solvent.runtime.vm.check import CheckedProgram
-from solvent.runtime.vm.schedule import require_schedule
+from solvent.runtime.vm.check import CheckedProgram, Summary
 
 FILE_HEADER = 1024 * 1024
 """The allowance for the header of a file of tensors, in bytes."""
@@ -66,18 +75,16 @@ FOOTPRINTS: Map[bytes, Footprint] = PALLET.map("footprints", Hash, Footprint)
 
 
 def compute_footprint(
-    spec: TaskSpec, programs: Sequence[CheckedProgram], start: Sequence[Item] = (), recompute: bool = False
+    spec: TaskSpec, programs: Sequence[Training], start: Sequence[Item] = (), recompute: bool = False
 ) -> Footprint:
-    """Return the footprint of a task with these ``programs``, the training program first, and these ``start`` tensors.
+    """Return the footprint of a task with these ``programs``, the training first, and these ``start`` tensors.
     Samples stay on disk. ``recompute`` is the task's option of that name."""
-    return _build_footprint(spec, programs, start, recompute, _measure_schedule)
+    return _build_footprint(spec, programs, start, recompute, measure_schedule)
 
 
-def bound_footprint(
-    spec: TaskSpec, programs: Sequence[CheckedProgram], start: Sequence[Item], recompute: bool
-) -> Footprint:
+def bound_footprint(spec: TaskSpec, programs: Sequence[Training], start: Sequence[Item], recompute: bool) -> Footprint:
     """Return the footprint that the chain stores: `compute_footprint`, without computing a deep program's schedule."""
-    return _build_footprint(spec, programs, start, recompute, _bound_schedule)
+    return _build_footprint(spec, programs, start, recompute, bound_schedule)
 
 
 def include_audit(footprint: Footprint, spec: TaskSpec, options: Options) -> Footprint:
@@ -91,15 +98,11 @@ def include_audit(footprint: Footprint, spec: TaskSpec, options: Options) -> Foo
     return Footprint(memory=footprint.memory, disk=disk, checkpoints=footprint.checkpoints - kept)
 
 
-def _measure_schedule(program: CheckedProgram) -> int:
-    """Return the memory of a schedule's arena and of its kernel calls."""
-    schedule = require_schedule(program)
-    return schedule.size + LAUNCH_BYTES * schedule.launches
-
-
-def _bound_schedule(program: CheckedProgram) -> int:
-    """Return `_measure_schedule` or, for a deep program, what every arena holds: the inputs."""
-    return program.summary.input_bytes if program.is_deep else _measure_schedule(program)
+def _measure_schedules(outline: Outline, measure: Callable[[CheckedProgram], ScheduleFacts]) -> int:
+    """Return the memory of the arena that a program, or those of a plan, run in, and of their kernel calls."""
+    schedules = [measure(outline.first), *(facts.schedule for facts in outline.others)]
+    launches = sum(schedule.launches for schedule in schedules)
+    return max(schedule.arena for schedule in schedules) + LAUNCH_BYTES * launches
 
 
 def _allow_header(program: CheckedProgram) -> int:
@@ -108,17 +111,22 @@ def _allow_header(program: CheckedProgram) -> int:
 
 def _build_footprint(
     spec: TaskSpec,
-    programs: Sequence[CheckedProgram],
+    trainings: Sequence[Training],
     start: Sequence[Item],
     recompute: bool,
-    measure_schedule: Callable[[CheckedProgram], int],
+    measure: Callable[[CheckedProgram], ScheduleFacts],
 ) -> Footprint:
+    outlines = [build_outline(training, recompute, measure) for training in trainings]
+    programs = [outline.first for outline in outlines]
+    summaries = [program.summary for program in programs] + [facts.summary for facts in outlines[0].others]
     scalars = scalar_bytes(spec)
     state_sizes = [state_bytes(program) + _allow_header(program) for program in programs]
     if recompute:
-        memory = 2 * scalars + _measure_besides_schedules(programs) + sum(map(measure_schedule, programs))
+        memory = 2 * scalars + _measure_besides_schedules(programs, summaries)
+        memory += sum(_measure_schedules(outline, measure) for outline in outlines)
     else:
-        memory = 2 * (scalars + max(state_sizes)) + STEP_COPIES * max(program.value_bytes for program in programs)
+        memory = 2 * (scalars + max(state_sizes)) + STEP_COPIES * max(summary.value_bytes for summary in summaries)
+        memory += NODE_BYTES * sum(facts.summary.nodes for facts in outlines[0].others)
     disk = sum(field_bytes(spec)) + FILE_HEADER + scalars + sum(item.size for item in start)
     init = programs[1] if recompute and len(programs) > 1 else None
     checkpoint = checkpoint_bytes(programs[0], init, Options(recompute=recompute)) + _allow_header(programs[0])
@@ -129,8 +137,11 @@ def _build_footprint(
     )
 
 
-def _measure_besides_schedules(programs: Sequence[CheckedProgram]) -> int:
-    """Return the further memory of a worker that follows the schedules of a training and of its init program."""
+def _measure_besides_schedules(programs: Sequence[CheckedProgram], summaries: Sequence[Summary]) -> int:
+    """Return the further memory of a worker that follows the schedules of a training and of its init program.
+
+    :param summaries: those of ``programs``, and of a plan's further programs.
+    """
     train = programs[0]
     first = programs[-1]
     # A tensor is frozen if a step returns its input. It is uploaded if the first program does so too.
@@ -141,8 +152,8 @@ def _measure_besides_schedules(programs: Sequence[CheckedProgram]) -> int:
     generated_bytes = sum(kind.bytes for name, _, kind in train.state if name in frozen) - uploaded_bytes
     copies = STATE_COPIES * (state_bytes(train) - uploaded_bytes) - generated_bytes
     memory = BUFFER_BYTES + copies - (uploaded_bytes if first is not train else 0)
-    memory += NODE_BYTES * sum(len(program.nodes) for program in programs)
-    largest_value = max(program.summary.largest_value for program in programs)
+    memory += NODE_BYTES * sum(summary.nodes for summary in summaries)
+    largest_value = max(summary.largest_value for summary in summaries)
     return memory + largest_value // TREE_SHARE
 
 

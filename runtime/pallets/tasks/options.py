@@ -1,8 +1,9 @@
-"""Submitting a task with `Options`, which are priced with it, and `Requirements`. Neither ever changes."""
+"""Submitting a task with `Options`, which are priced with it, with `Requirements`, or with a plan. None changes."""
 
 from __future__ import annotations
 
 from solvent.runtime.codec import AccountId, Record
+from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets.tasks.calls import Submit, SubmitCounted, enter, weigh_counted
 from solvent.runtime.pallets.tasks.frozen import store_frozen
@@ -10,8 +11,9 @@ from solvent.runtime.pallets.tasks.lifecycle import require_task
 from solvent.runtime.pallets.tasks.private import SubmitFor, enter_private, weigh_private
 from solvent.runtime.pallets.tasks.programs import check_bytes, weigh_schedules
 from solvent.runtime.pallets.tasks.spec import Options
-from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, PALLET, REQUIREMENTS, Requirements
+from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, PALLET, REQUIREMENTS, InvalidSpec, Requirements
 from solvent.runtime.vm.check import looks_deep
+from solvent.runtime.vm.plan import StepPlan, validate_plan
 from solvent.runtime.weights import CALLS
 
 
@@ -48,6 +50,27 @@ class SubmitWithFrozen(Record):
     """What it requires of the task's workers."""
 
 
+class SubmitWithPlan(Record):
+    """Submit an exact task of several step programs. Its spec names the plan, and its submission has the first program.
+    The others must be stored (`StoreProgram`). Its workers need runtime version 8."""
+
+    submission: SubmitCounted | SubmitFor
+    """The public or private task."""
+    options: Options
+    """What the submitter asks for besides the spec."""
+    requirements: Requirements
+    """What it requires of the task's workers."""
+    plan: StepPlan
+    """The programs' roots, and which of them each step runs."""
+    omits_frozen: bool
+    """Whether its demands cover only the tensors that training changes, as with `SubmitWithFrozen`."""
+
+
+def weigh_planning(plan: StepPlan) -> int:
+    """Return the weight that a plan adds to a submission: that of reading facts, and of summing over its order."""
+    return CALLS["tasks.submit_with_plan"] + CALLS["tasks.submit_with_plan.step"] * len(plan.order)
+
+
 def weigh_options(submission: Submit, options: Options) -> int:
     """Return the weight that options add to a submission, which is mostly that of computing schedules."""
     programs = (submission.program, submission.init_program) if options.recompute else ()
@@ -56,7 +79,7 @@ def weigh_options(submission: Submit, options: Options) -> int:
     return CALLS["tasks.submit_with_options"] + weigh_schedules(scheduled)
 
 
-def _weigh(args: SubmitWithOptions | SubmitWithRequirements | SubmitWithFrozen) -> int:
+def _weigh(args: SubmitWithOptions | SubmitWithRequirements | SubmitWithFrozen | SubmitWithPlan) -> int:
     if isinstance(args.submission, SubmitFor):
         counted = args.submission.counted
         weight = weigh_private(args.submission)
@@ -84,8 +107,30 @@ def submit_with_frozen(ctx: Context, origin: AccountId, args: SubmitWithFrozen) 
     """Submit a task whose demands leave its frozen tensors out, so that only the others must fit a placement."""
     task_id = _enter(ctx, origin, args.submission, args.options)
     _store_requirements(ctx, task_id, args.requirements)
+    _omit_frozen(ctx, task_id, args.submission.submission)
+
+
+def _weigh_with_plan(args: SubmitWithPlan) -> int:
+    return _weigh(args) + weigh_planning(args.plan)
+
+
+@PALLET.call(weight=_weigh_with_plan)
+def submit_with_plan(ctx: Context, origin: AccountId, args: SubmitWithPlan) -> None:
+    """Submit a task whose batches have several shapes, and refund the signer's deposits for its programs."""
+    try:
+        validate_plan(args.plan)
+    except ProgramError as error:
+        raise InvalidSpec(str(error)) from None
+    task_id = _enter(ctx, origin, args.submission, args.options, args.plan)
+    _store_requirements(ctx, task_id, args.requirements)
+    if args.omits_frozen:
+        if isinstance(args.submission, SubmitFor):
+            raise InvalidSpec("only the demands of a public task can leave frozen tensors out, and this one is private")
+        _omit_frozen(ctx, task_id, args.submission.submission)
+
+
+def _omit_frozen(ctx: Context, task_id: bytes, programs: Submit) -> None:
     spec = require_task(ctx.state, task_id).spec
-    programs = args.submission.submission
     init = check_bytes(programs.init_program) if spec.init_program else None
     store_frozen(ctx.state, spec, check_bytes(programs.program), init)
 
@@ -95,7 +140,9 @@ def _store_requirements(ctx: Context, task_id: bytes, requirements: Requirements
         REQUIREMENTS.put(ctx.state, task_id, requirements)
 
 
-def _enter(ctx: Context, origin: bytes, submission: SubmitCounted | SubmitFor, options: Options) -> bytes:
+def _enter(
+    ctx: Context, origin: bytes, submission: SubmitCounted | SubmitFor, options: Options, plan: StepPlan | None = None
+) -> bytes:
     if isinstance(submission, SubmitFor):
-        return enter_private(ctx, origin, submission, options)
-    return enter(ctx, origin, submission.submission, submission.distinct_nodes, options)
+        return enter_private(ctx, origin, submission, options, plan)
+    return enter(ctx, origin, submission.submission, submission.distinct_nodes, options, plan)

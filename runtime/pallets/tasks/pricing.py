@@ -8,6 +8,9 @@ once for each job. The escrow covers the worst case, and whatever is not needed 
 Keeping the model adds to that (`models`), and so does a longer challenge window (`window`). In tolerant mode, the audit
 of a segment is an exact replay, the perturbed ones and their comparison, and every verifier has some required segments
 too (`proofs.draw`).
+
+The steps of a task with a plan differ in cost. The solver is paid their sum, and a verifier for the segments that it
+replays. Whatever must cover any segment, such as the escrow, stakes and deadlines, counts the most expensive one.
 """
 
 from __future__ import annotations
@@ -18,13 +21,15 @@ from typing import NamedTuple
 from solvent.runtime.amounts import show_amount
 from solvent.runtime.codec import U63, Record
 from solvent.runtime.commitments import tensor_bytes
-from solvent.runtime.market_parameters import MarketParameters, parts_of
+from solvent.runtime.market_parameters import PARTS, MarketParameters, parts_of
+from solvent.runtime.pallets.tasks.outlines import Outline, Training, build_outline
 from solvent.runtime.pallets.tasks.spec import (
     NO_OPTIONS,
     TOLERANT,
     Options,
     SpecError,
     TaskSpec,
+    list_checkpoint_steps,
     segment_count,
     segment_steps,
 )
@@ -34,6 +39,7 @@ from solvent.runtime.pallets.tasks.window import price_window
 from solvent.runtime.parameters import BlockParameters
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.gas import PADDING, GasNode, GasTree, gas_entries, gas_units, step_time
+from solvent.runtime.vm.plan import sum_between
 
 MAXIMUM_AMOUNT = 2**63 - 1
 MAXIMUM_VALUE = 32
@@ -72,7 +78,8 @@ class Estimate(Record):
 
     program_gas: GasNode
     """The training program's cost, in two fields. Here ``gas`` counts the single scalar operations of one step, not
-    thousands. ``hash`` is the root of a Merkle tree over the program's nodes and their costs."""
+    thousands. ``hash`` is the root of a Merkle tree over the program's nodes and their costs. With a plan, ``hash``
+    is the plan's root, and ``gas`` is that of the most expensive segment divided by the checkpoint interval."""
     init_gas: GasNode
     """The same two fields for the init program, which builds the first checkpoint. Its ``gas`` is 0 if there is no such
     program."""
@@ -140,11 +147,49 @@ def segment_gas(
     return gas_units((program_operations + work.noise) * segment_steps(spec, segment) + work.distance)
 
 
-def replayed_gas(spec: TaskSpec, estimate: Estimate, segments: Sequence[int]) -> int:
-    """Return the gas of auditing several segments."""
-    operations = estimate.program_gas.gas, estimate.init_gas.gas
+def replayed_gas(
+    spec: TaskSpec, estimate: Estimate, segments: Sequence[int], operations: Sequence[int] | None = None
+) -> int:
+    """Return the gas of auditing several segments.
+
+    :param operations: `list_segment_operations` of a task with a plan. Without them, its steps count as
+        `Estimate.program_gas`.
+    """
+    if operations:
+        return sum(gas_units(operations[segment - 1] if segment else estimate.init_gas.gas) for segment in segments)
+    per_step = estimate.program_gas.gas, estimate.init_gas.gas
     work = AuditWork(noise=estimate.noise_operations, distance=estimate.distance_operations)
-    return sum(segment_gas(spec, *operations, segment, work) for segment in segments)
+    return sum(segment_gas(spec, *per_step, segment, work) for segment in segments)
+
+
+def list_segment_operations(spec: TaskSpec, training: Training) -> tuple[int, ...]:
+    """Return the scalar operations of each training segment, from segment 1."""
+    outline = build_outline(training)
+    return tuple(sum_between(outline.order, outline.list_operations(), list_checkpoint_steps(spec)))
+
+
+def skew_of(spec: TaskSpec, estimate: Estimate) -> int:
+    """Return the fee of a plan's most expensive segment, in parts of the solver's mean fee for a segment (`stakes`).
+
+    It is at least `PARTS`, and just that for a task of one program.
+    """
+    return _compute_skew(spec, estimate.program_gas, estimate.gas)
+
+
+def _compute_skew(spec: TaskSpec, program_gas: GasNode, gas: int) -> int:
+    if program_gas.hash != spec.program:
+        return PARTS
+    most_expensive = segment_gas(spec, program_gas.gas, 0, 1)
+    return max(-(-most_expensive * (segment_count(spec) - 1) * PARTS // gas), PARTS)
+
+
+def _price_steps(spec: TaskSpec, outline: Outline) -> tuple[GasNode, int]:
+    """Return `Estimate.program_gas`, and the scalar operations of all training steps."""
+    if outline.plan is None:
+        program_gas = GasTree(gas_entries(outline.first)).root
+        return program_gas, program_gas.gas * spec.steps
+    operations = list_segment_operations(spec, outline)
+    return GasNode(hash=spec.program, gas=-(-max(operations) // spec.checkpoint_interval)), sum(operations)
 
 
 def coverage_of(spec: TaskSpec, options: Options) -> tuple[int, int, int]:
@@ -171,21 +216,24 @@ def carried_bytes(block: BlockParameters) -> int:
 
 def minimum_training_blocks(
     spec: TaskSpec,
-    program: CheckedProgram,
+    training: Training,
     init: CheckedProgram | None,
     parameters: MarketParameters,
     options: Options = NO_OPTIONS,
 ) -> int:
     """Return the shortest training deadline that a spec may set: it leaves a slow solver the time to compute."""
+    outline = build_outline(training, options.recompute)
+    bounds = spec.first_step, spec.first_step + spec.steps
+    (steps_time,) = sum_between(outline.order, outline.list_times(options.recompute), bounds)
     init_time = step_time(init, options.recompute) if init else 0
-    time = gas_units(init_time + step_time(program, options.recompute) * spec.steps)
+    time = gas_units(init_time + steps_time)
     speed = at_speed(parameters, options.minimum_speed).training_gas_per_block
     return parameters.minimum_training_blocks + -(-time // speed)
 
 
 def _compute_times(  # noqa: PLR0913 - a task, and the network that it is for
     spec: TaskSpec,
-    program: CheckedProgram,
+    outline: Outline,
     init: CheckedProgram | None,
     parameters: MarketParameters,
     work: AuditWork,
@@ -196,17 +244,18 @@ def _compute_times(  # noqa: PLR0913 - a task, and the network that it is for
     """Return the blocks that slow workers need to train the task, audit ``audited`` segments, or challenge one. Raises
     `SpecError` if the spec allows less, or an audit would take too long."""
     is_tolerant = spec.mode == TOLERANT
-    computing = minimum_training_blocks(spec, program, init, parameters, options)
+    computing = minimum_training_blocks(spec, outline, init, parameters, options)
     parameters = at_speed(parameters, options.minimum_speed)
 
-    state = state_bytes(program)
-    checkpoint = checkpoint_bytes(program, init, options)
+    state = state_bytes(outline.first)
+    checkpoint = checkpoint_bytes(outline.first, init, options)
     frozen = state - checkpoint  # what checkpoints leave out is transferred once
     publishing = (segment_count(spec) * checkpoint + frozen) // carried
 
-    # The time of a replay is in gas. No training segment is longer than segment 1.
-    audited_step = step_time(program, options.recompute) + work.noise_time
-    segment_replay = gas_units(audited_step * segment_steps(spec, 1) + work.distance_time)
+    # The time of a replay is in gas. With one program, no training segment is slower than segment 1.
+    audited_steps = [time + work.noise_time for time in outline.list_times(options.recompute)]
+    bounds = list_checkpoint_steps(spec) if outline.plan else (0, segment_steps(spec, 1))
+    segment_replay = gas_units(max(sum_between(outline.order, audited_steps, bounds)) + work.distance_time)
     init_replay = gas_units(step_time(init, options.recompute)) if init else 0
     speed = parameters.gas_per_block
 
@@ -270,7 +319,7 @@ def data_blocks(spec: TaskSpec, start: int, carried: int = FETCHED_BYTES) -> int
 
 def estimate(  # noqa: PLR0913 - a task, and the network that it is for
     spec: TaskSpec,
-    program: CheckedProgram,
+    training: Training,
     init: CheckedProgram | None,
     parameters: MarketParameters,
     work: AuditWork = NO_EXTRA_WORK,
@@ -285,11 +334,14 @@ def estimate(  # noqa: PLR0913 - a task, and the network that it is for
     :param model_fee: the most that keeping its model costs (`models.price_model`).
     :raises SpecError: if an amount exceeds 63 bits, or the training deadline is too short.
     """
-    program_gas = GasTree(gas_entries(program)).root
+    outline = build_outline(training, options.recompute)
+    program_gas, operations = _price_steps(spec, outline)
     init_gas = GasTree(gas_entries(init)).root if init else PADDING
     init_segment_gas = gas_units(init_gas.gas)
     longest_segment_gas = segment_gas(spec, program_gas.gas, init_gas.gas, 1, work)
-    gas = init_segment_gas + gas_units(program_gas.gas * spec.steps)
+    gas = init_segment_gas + gas_units(operations)
+    if gas == 0:
+        raise SpecError("the programs compute nothing: there is nothing to pay for")
     audited = count_audited(spec, parameters, options)
     audit_gas = init_segment_gas + audited * longest_segment_gas
 
@@ -300,24 +352,23 @@ def estimate(  # noqa: PLR0913 - a task, and the network that it is for
     profile_fee = profile_gas * spec.price_limit
     treasury_fee = parts_of(worker_fees + profile_fee, parameters.treasury_share)
 
-    solver_lock = solver_stake(solver_fee, worker_fees, *coverage_of(spec, options), parameters)
+    skew = _compute_skew(spec, program_gas, gas)
+    solver_lock = solver_stake(solver_fee, worker_fees, *coverage_of(spec, options), parameters, skew)
     verifier_lock = parts_of(verifier_fee, parameters.verifier_lock)
 
     # Only a sample of a full audit is rechecked, or the jackpot fee would cost several trainings.
     witnessed_gas = min(spec.audits, audited) * longest_segment_gas if options.full_audit else audit_gas
     jackpot_fee = spec.verifiers * parts_of(witnessed_gas * spec.price_limit, parameters.jackpot_share)
     escrow = worker_fees + profile_fee + treasury_fee + jackpot_fee + parameters.listing_fee + model_fee
-    if gas == 0:
-        raise SpecError("the programs compute nothing: there is nothing to pay for")
     if max(escrow, solver_lock, verifier_lock, work.noise, work.distance) > MAXIMUM_AMOUNT:
         raise SpecError(f"{gas} units of gas at up to {spec.price_limit} cost more units than can exist")
 
-    solver_lock = _raise_stake(spec, options, solver_fee, escrow, solver_lock, parameters)
+    solver_lock = _raise_stake(spec, options, solver_fee, escrow, solver_lock, parameters, skew)
     escrow += price_window(options, parameters, solver_lock, [verifier_lock] * spec.verifiers)
     if escrow > MAXIMUM_AMOUNT:
         raise SpecError(f"a challenge window of {options.challenge_blocks} blocks costs more units than can exist")
 
-    times = _compute_times(spec, program, init, parameters, work, audited, carried, options)
+    times = _compute_times(spec, outline, init, parameters, work, audited, carried, options)
     return Estimate(
         program_gas=program_gas,
         init_gas=init_gas,
@@ -352,14 +403,16 @@ def largest_stake(escrow: int, solver_lock: int) -> int:
     return solver_lock + covering_stake(largest_value(escrow, solver_lock))
 
 
-def _raise_stake(spec: TaskSpec, options: Options, fee: int, escrow: int, stake: int, market: MarketParameters) -> int:
+def _raise_stake(
+    spec: TaskSpec, options: Options, fee: int, escrow: int, stake: int, market: MarketParameters, skew: int
+) -> int:
     """Return a solver's ``stake``, raised to deter and to repay what the options state. Raises `SpecError`."""
     coverage = coverage_of(spec, options)
     stake_limit = largest_stake(escrow, stake)
-    deterring = deterring_stake(options.deterred, fee, *coverage, market) if options.deterred else 0
+    deterring = deterring_stake(options.deterred, fee, *coverage, market, skew) if options.deterred else 0
     if deterring > stake_limit:
         stated = options.deterred
-        allowed = deterred_gain(stake_limit, fee, *coverage, market)
+        allowed = deterred_gain(stake_limit, fee, *coverage, market, skew)
         raise SpecError(
             f"a task of this price and these audits deters tampering worth at most {show_amount(allowed, 'down')}, "
             f"not {show_amount(stated, 'up')}: audit more, or raise the price limit"

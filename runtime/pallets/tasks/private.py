@@ -15,6 +15,7 @@ from solvent.runtime.pallets.tasks.calls import SubmitCounted, enter, weigh_coun
 from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, TOLERANT, Options, compute_task_id
 from solvent.runtime.pallets.tasks.storage import NEEDS, PALLET, Task
 from solvent.runtime.state import State
+from solvent.runtime.vm.plan import StepPlan
 
 PRIVATE_SINCE = 2
 """The first runtime version that has private tasks."""
@@ -48,9 +49,11 @@ def submit_for(ctx: Context, origin: AccountId, args: SubmitFor) -> None:
     enter_private(ctx, origin, args)
 
 
-def enter_private(ctx: Context, origin: AccountId, args: SubmitFor, options: Options = NO_OPTIONS) -> bytes:
+def enter_private(
+    ctx: Context, origin: AccountId, args: SubmitFor, options: Options = NO_OPTIONS, plan: StepPlan | None = None
+) -> bytes:
     """Store a new private task, and return its id."""
-    task_id = enter(ctx, origin, args.counted.submission, args.counted.distinct_nodes, options)
+    task_id = enter(ctx, origin, args.counted.submission, args.counted.distinct_nodes, options, plan)
     readers = groups.Readers(
         submitter=origin, group=args.group, keys=args.keys, start=args.start, publics=(args.public,)
     )

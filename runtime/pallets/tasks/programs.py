@@ -15,7 +15,16 @@ from solvent.runtime.codec import encode
 from solvent.runtime.commitments import state_tree
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets.tasks.storage import DISTINCT, INDEXES, PROGRAMS, RECOMPUTATION, SUMMARIES, UnknownTask
+from solvent.runtime.pallets.tasks.storage import (
+    DISTINCT,
+    FACTS,
+    INDEXES,
+    PLANS,
+    PROGRAMS,
+    RECOMPUTATION,
+    SUMMARIES,
+    UnknownTask,
+)
 from solvent.runtime.state import Map, State
 from solvent.runtime.vm.check import (
     CheckedProgram,
@@ -23,9 +32,11 @@ from solvent.runtime.vm.check import (
     bound_distinct,
     bound_records,
     check_encoded,
+    looks_deep,
     require_distinct,
 )
 from solvent.runtime.vm.index import IndexedProgram, ProgramView, build_index, measure_index
+from solvent.runtime.vm.plan import StepPlan, StepPrograms, join_programs, unpack_steps
 from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES, MAX_NODES, Node, Program
 from solvent.runtime.weights import CALLS
 
@@ -90,6 +101,13 @@ def check_bytes(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
     return CACHE.check(data, most_distinct)
 
 
+def check_steps(data: bytes) -> StepPrograms:
+    """Return the checked programs behind an encoded program or `PackedPlan`. Raises `ProgramError`."""
+    packed = unpack_steps(data)
+    programs = tuple(check_bytes(program) for program in packed.programs)
+    return StepPrograms(programs) if len(programs) == 1 else join_programs(programs, packed.order)
+
+
 def check_weight(length: int, distinct: int | None = None) -> int:
     """Return the nanoseconds of checking a program of ``length`` bytes; without ``distinct`` nodes, the worst case."""
     if distinct is None:
@@ -119,6 +137,20 @@ def require_indexable(checked: CheckedProgram) -> None:
         )
 
 
+def check_submitted(data: bytes, most_distinct: int, recompute: bool) -> CheckedProgram:
+    """Return the checked program behind the bytes of a call, if it can be stored. Raises `ProgramError`.
+
+    :param recompute: whether its schedule will be computed.
+    """
+    if len(data) > MAX_EXACT_PROGRAM_BYTES:
+        raise ProgramError(f"a program has more than {MAX_EXACT_PROGRAM_BYTES} bytes")
+    checked = check_bytes(data, min(most_distinct, MAX_NODES))
+    require_indexable(checked)
+    if recompute and looks_deep(data) and not checked.is_deep:  # nobody has paid for its schedule
+        raise ProgramError("the program's attributes spell the tags of further records: change them")
+    return checked
+
+
 def put_program(state: State, data: bytes) -> CheckedProgram:
     """Check and store a program, with its summary and its index."""
     checked = check_bytes(data)
@@ -134,8 +166,8 @@ def _put_index(state: State, checked: CheckedProgram) -> None:
 
 
 def drop_program(state: State, root: bytes) -> None:
-    """Delete a program that no task uses."""
-    for per_program in (PROGRAMS, SUMMARIES, INDEXES, DISTINCT, RECOMPUTATION):
+    """Delete a program or a plan that no task uses."""
+    for per_program in (PROGRAMS, SUMMARIES, INDEXES, DISTINCT, RECOMPUTATION, FACTS, PLANS):
         per_program.delete(state, root)
 
 
@@ -144,8 +176,21 @@ def store_derived_program(ctx: Context, program: Program) -> bytes:
     return put_program(ctx.state, encode(program)).root
 
 
+def first_program(state: State, root: bytes) -> bytes:
+    """Return the root of a plan's first program, which has the state of them all. Any other root is returned as is."""
+    plan = PLANS.get(state, root)
+    return root if plan is None else plan.programs[0]
+
+
+def weigh_plan(plan: StepPlan) -> int:
+    """Return the nanoseconds of loading a plan, and of counting its programs' steps in a dispute."""
+    return CALLS["tasks.plan"] + CALLS["tasks.plan.step"] * len(plan.order)
+
+
 def weigh_program(state: State, program: bytes) -> int:
-    """Return the nanoseconds of opening the stored program with this root; 0 if there is none."""
+    """Return the nanoseconds of opening the stored program with this root, or that plan and its first; else 0."""
+    if (plan := PLANS.get(state, program)) is not None:
+        return weigh_plan(plan) + weigh_program(state, plan.programs[0])
     summary = SUMMARIES.get(state, program)
     return weigh_check(state, program) if summary is None else weigh_reading(summary)
 
@@ -166,7 +211,7 @@ def weigh_tensors(state: State, program: bytes) -> int:
 
     Without an index that is nothing, since the check covers it.
     """
-    summary = SUMMARIES.get(state, program)
+    summary = SUMMARIES.get(state, first_program(state, program))
     return 0 if summary is None else CALLS["tasks.program.tensor"] * summary.tensors
 
 

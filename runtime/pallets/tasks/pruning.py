@@ -27,9 +27,11 @@ from solvent.runtime.pallets.tasks.storage import (
     OPTIONS,
     OVER,
     PALLET,
+    PLANS,
     PROGRESS,
     REQUIRED_AT,
     REQUIREMENTS,
+    SEGMENT_OPERATIONS,
     SETTLED,
     SWEPT,
     TASKS,
@@ -51,10 +53,12 @@ OLD: Sweep[bytes, Task] = Sweep(PALLET, TASKS)
 
 
 def programs_of(state: State, name: bytes, spec: TaskSpec) -> tuple[bytes, ...]:
-    """Return the roots of all programs of the task with the id ``name``, derived ones included."""
+    """Return the roots of all programs of the task with the id ``name``: derived ones, and any plan, too."""
     audits = AUDIT_PROGRAMS.get(state, name)
     derived = (DERIVED.get(state, name), *((audits.perturbed, audits.distance) if audits else ()))
-    return tuple(root for root in (spec.program, spec.init_program, *derived) if root)
+    plan = PLANS.get(state, spec.program)
+    planned = () if plan is None else plan.programs
+    return tuple(root for root in (spec.program, *planned, spec.init_program, *derived) if root)
 
 
 def use_programs(state: State, name: bytes, spec: TaskSpec) -> None:
@@ -62,7 +66,7 @@ def use_programs(state: State, name: bytes, spec: TaskSpec) -> None:
     if OLD.is_ahead(state, name):
         return
     for root in programs_of(state, name, spec):
-        _add_reference(state, root)
+        add_reference(state, root)
 
 
 def use_derived(state: State, name: bytes, program: bytes) -> None:
@@ -70,22 +74,28 @@ def use_derived(state: State, name: bytes, program: bytes) -> None:
     if not DERIVED.contains(state, name):
         DERIVED.put(state, name, program)
         if not OLD.is_ahead(state, name):
-            _add_reference(state, program)
+            add_reference(state, program)
 
 
-def _add_reference(state: State, program: bytes) -> None:
+def add_reference(state: State, program: bytes) -> None:
+    """Raise the reference count of a program or a plan."""
     USES.put(state, program, (USES.get(state, program) or 0) + 1)
+
+
+def remove_reference(state: State, program: bytes) -> None:
+    """Lower the reference count of a program or a plan, and delete it if nothing else uses it."""
+    uses = (USES.get(state, program) or 1) - 1
+    if uses:
+        USES.put(state, program, uses)
+    else:
+        USES.delete(state, program)
+        drop_program(state, program)
 
 
 def release_programs(state: State, name: bytes, spec: TaskSpec) -> None:
     """Lower the reference count of a task's programs, and delete those that no other task uses."""
     for root in programs_of(state, name, spec):
-        uses = (USES.get(state, root) or 1) - 1
-        if uses:
-            USES.put(state, root, uses)
-        else:
-            USES.delete(state, root)
-            drop_program(state, root)
+        remove_reference(state, root)
 
 
 @PALLET.on_initialize
@@ -124,6 +134,7 @@ def _prune(state: State, task_id: bytes, task: Task) -> None:
         per_task.delete(state, task_id)
     FROZEN.delete(state, task_id)
     MODELS.delete(state, task_id)
+    SEGMENT_OPERATIONS.delete(state, task_id)
     if task.status == SETTLED:
         # Slashes and their rewards stay, because whistleblowers estimate the rate of cheating from them.
         rewards = tuple(

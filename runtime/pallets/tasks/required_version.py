@@ -8,11 +8,12 @@ listed in `FORMS`.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, bound_footprint, include_audit
+from solvent.runtime.pallets.tasks.outlines import Outline, Training, build_outline
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, OPTIONS_SINCE, Options, SpecError, TaskSpec, compute_task_id
 from solvent.runtime.pallets.tasks.storage import NEEDS, OPTIONS, RECOMPUTATION, STARTS, options_of, requirements_of
@@ -21,6 +22,8 @@ from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.gas import recomputation_time
 from solvent.runtime.vm.operator_base import Feature
+
+T = TypeVar("T", bound=Training)
 
 
 class Form(NamedTuple):
@@ -46,13 +49,13 @@ KEEPERS_SINCE = 8
 
 def newest_feature(
     spec: TaskSpec,
-    program: CheckedProgram,
+    training: Training,
     init: CheckedProgram | None,
     derived: Derived | None = None,
     options: Options = NO_OPTIONS,
 ) -> Feature:
     """Return the task's feature that requires the latest runtime version."""
-    features: list[Feature] = [checked.newest for checked in list_programs(program, init, derived)]
+    features = [program.newest for program in list_programs(build_outline(training), init, derived)]
     if options.recompute:
         features.append(RECOMPUTE)
     if options.minimum_speed:
@@ -63,11 +66,9 @@ def newest_feature(
     return max(features)
 
 
-def list_programs(
-    program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None
-) -> list[CheckedProgram]:
+def list_programs(training: T, init: CheckedProgram | None, derived: Derived | None) -> list[T | CheckedProgram]:
     """Return all programs that a task runs, the training first."""
-    programs = [program]
+    programs: list[T | CheckedProgram] = [training]
     if init is not None:
         programs.append(init)
     if derived is not None:
@@ -85,30 +86,32 @@ def require_feature(part: Feature, version: int) -> None:
 
 
 def compute_required_version(
-    spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None, options: Options
+    spec: TaskSpec, training: Training, init: CheckedProgram | None, derived: Derived | None, options: Options
 ) -> int:
     """Return the runtime version that a new task requires of its workers, on a chain from before `KEEPERS_SINCE`."""
-    version = newest_feature(spec, program, init, derived, options).since
+    version = newest_feature(spec, training, init, derived, options).since
     return max(version, OPTIONS_SINCE) if options.full_audit else version
 
 
 def store_version_and_footprint(
-    state: State, spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None
+    state: State, spec: TaskSpec, outline: Outline, init: CheckedProgram | None, derived: Derived | None
 ) -> None:
     """Store the runtime version, the footprint and the time for recomputation that a new task requires."""
     task_id = compute_task_id(spec)
     options = options_of(state, task_id)
-    version = compute_required_version(spec, program, init, derived, options)
+    version = compute_required_version(spec, outline, init, derived, options)
     if options.full_audit:
         version = max(version, KEEPERS_SINCE)
     if version > system.FIRST_RULES:
         NEEDS.put(state, task_id, version)
-    programs = list_programs(program, init, derived)
+    programs = list_programs(outline, init, derived)
     footprint = bound_footprint(spec, programs, STARTS.get(state, task_id) or (), options.recompute)
     FOOTPRINTS.put(state, task_id, include_audit(footprint, spec, options))
     if options.recompute:
-        for checked in programs:
+        for checked in list_programs(outline.first, init, derived):
             RECOMPUTATION.put(state, checked.root, min(recomputation_time(checked), MAXIMUM_AMOUNT))
+        for root, facts in zip(outline.plan.programs[1:] if outline.plan else (), outline.others, strict=True):
+            RECOMPUTATION.put(state, root, facts.schedule.recomputation)
 
 
 def required_version_of(state: State, task: bytes) -> int:

@@ -19,9 +19,11 @@ from solvent.runtime.codec import U32, U63, U64, Hash, Record, encode, replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, ITEM_BYTES
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.market_parameters import MarketParameters
+from solvent.runtime.pallets.tasks.outlines import Outline, Training, build_outline
 from solvent.runtime.trees import hash_tagged
-from solvent.runtime.vm.check import DEEP, CheckedProgram, StateEntry, check_job
+from solvent.runtime.vm.check import DEEP, MAX_GAS, CheckedProgram, StateEntry, check_job
 from solvent.runtime.vm.job import Claim, DataSource, Job
+from solvent.runtime.vm.plan import StepPlan, hash_interface, require_one_interface, validate_plan
 from solvent.runtime.vm.tolerance import PRECISIONS
 from solvent.runtime.vm.types import TensorType
 
@@ -53,7 +55,7 @@ class TaskSpec(Record):
     salt: Hash
     """Any 32 bytes, which give otherwise equal tasks different ids."""
     program: Hash
-    """The root of the program of one training step."""
+    """The root of the program of one training step, or of a plan of several (`solvent.runtime.vm.plan`)."""
     init_program: bytes
     """The root of the program that turns ``start`` into the first checkpoint; empty if ``start`` is that checkpoint."""
     base: bytes
@@ -169,6 +171,12 @@ def segment_steps(spec: TaskSpec, segment: int) -> int:
     return min(spec.checkpoint_interval, spec.steps - first)
 
 
+def list_checkpoint_steps(spec: TaskSpec) -> list[int]:
+    """Return the global step at which each training segment starts, and that at which the last one ends."""
+    end = spec.first_step + spec.steps
+    return [*range(spec.first_step, end, spec.checkpoint_interval), end]
+
+
 def segment_job(spec: TaskSpec, checkpoints: Sequence[bytes], segment: int) -> Job:
     """Return the job of a segment, started from the checkpoint before it (the task's start for the initialisation)."""
     steps = segment_steps(spec, segment)
@@ -254,14 +262,19 @@ def _validate_data(data: DataSource, parameters: MarketParameters) -> None:
         _require(all(size >= 1 for size in field.shape), f"field {field.name!r} has shape {field.shape}")
 
 
-def validate_programs(spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None) -> None:
+def validate_programs(spec: TaskSpec, training: Training, init: CheckedProgram | None) -> None:
     """Check that the programs fit the spec and each other. Raises `ProgramError`.
 
     The state that training reads and leaves, and the state that the init program leaves, have the same names, dtypes
     and shapes; the init program reads the seed's key and the state that the task starts from, if that has tensors, and
     nothing else, so that these fix the first state.
     """
-    _require(program.root == spec.program, f"the program hashes to {program.root.hex()}, the spec names another")
+    outline = build_outline(training)
+    program = outline.first
+    root = outline.root
+    _require(root == spec.program, f"the program hashes to {root.hex()}, the spec names another")
+    if outline.plan is not None:
+        _validate_planned(spec, outline.plan, outline)
     if spec.mode == TOLERANT:
         _require(not program.is_deep and not (init and init.is_deep), f"{DEEP.name} needs exact mode")
     for given in program.program.inputs:
@@ -271,10 +284,21 @@ def validate_programs(spec: TaskSpec, program: CheckedProgram, init: CheckedProg
     _require(bool(read), "the program reads no state: there is nothing to train")
     _compare_layouts("a training step leaves", written, read)
     placeholder_roots = (bytes(32), bytes(32))
-    whole_training = replace(segment_job(spec, placeholder_roots, 1), steps=spec.steps)
+    whole_training = replace(segment_job(spec, placeholder_roots, 1), program=program.root, steps=spec.steps)
     check_job(program, whole_training)
     if init is not None:
         _validate_init(spec, init, read)
+
+
+def _validate_planned(spec: TaskSpec, plan: StepPlan, outline: Outline) -> None:
+    """Check a plan, so that whatever `validate_programs` finds of its first program holds for the others."""
+    _require(spec.mode == EXACT, "a tolerant task has one step program: use exact mode, or batches of one shape")
+    validate_plan(plan)
+    first = outline.first
+    _require(first.root == plan.programs[0], f"the program hashes to {first.root.hex()}, the plan starts with another")
+    require_one_interface([hash_interface(first), *(facts.interface for facts in outline.others)])
+    most = max(outline.list_operations()) * spec.steps
+    _require(most <= MAX_GAS, f"up to {most} scalar operations in {spec.steps} steps, more than {MAX_GAS}")
 
 
 def _validate_init(spec: TaskSpec, init: CheckedProgram, read: list[tuple[str, TensorType]]) -> None:

@@ -17,6 +17,9 @@ win back half of its stake by challenging itself, so only half counts. No k may 
 
 D is concave in k and the right side is linear, so it is enough to check k = 1 and k = n. That gives S. A task may ask
 for fewer audits; its solver then locks more.
+
+The segments of a task with a plan differ, and a cheat skips the most expensive ones. If that costs ``skew`` times the
+mean, k segments save at most k skew C / n, and never more than C. So the second k to check is n / skew, rounded up.
 """
 
 from __future__ import annotations
@@ -54,55 +57,85 @@ def detection_of_all(segments: int, audits: int, verifiers: int, catch: int) -> 
     return PARTS - missed
 
 
-def _list_cheats(segments: int, audits: int, verifiers: int, market: MarketParameters) -> list[tuple[int, int]]:
-    """Return the two cheats that decide, as the number of bad segments and the chance of detection in parts."""
+def detection_of_several(false_segments: int, one_false: int) -> int:
+    """Return a lower bound on D(k) in parts, given D(1): 1 - (1 - D(1))^k.
+
+    A verifier that has not drawn one false segment is only more likely to have drawn another.
+    """
+    missed = PARTS
+    for _ in range(false_segments):
+        missed = -(-missed * (PARTS - one_false) // PARTS)
+    return PARTS - missed
+
+
+def _list_cheats(
+    segments: int, audits: int, verifiers: int, market: MarketParameters, skew: int
+) -> list[tuple[int, int]]:
+    """Return the two cheats that decide: the mean segments that each saves, and its chance of detection, in parts."""
     one_false = detection_of_one(segments, audits, verifiers, market.catch_chance)
-    all_false = detection_of_all(segments, audits, verifiers, market.catch_chance)
+    most = -(-segments * PARTS // skew)
+    if skew == PARTS:
+        most_false = detection_of_all(segments, audits, verifiers, market.catch_chance)
+    else:
+        most_false = detection_of_several(most, one_false)
     # At least one part, because `_stake_against` divides by the chance.
-    return [(1, max(one_false, 1)), (segments, max(all_false, 1))]
+    return [(skew, max(one_false, 1)), (most * skew, max(most_false, 1))]
+
+
+def _compute_saving(skipped: int, price: int, segments: int) -> int:
+    """Return what a solver saves by skipping so many mean segments, given in parts."""
+    return -(-skipped * price // (segments * PARTS))
 
 
 def _stake_against(gain: int, price: int, segments: int, cheats: list[tuple[int, int]]) -> int:
     """Solve the module's inequality for S, for the worst of these ``cheats``."""
     half_stake = 0
-    for false_segments, detection in cheats:
-        saved = -(-false_segments * price // segments)
+    for skipped, detection in cheats:
+        saved = _compute_saving(skipped, price, segments)
         deterring_loss = -(-(saved + gain) * PARTS // detection)
         half_stake = max(half_stake, deterring_loss - price)
     return 2 * half_stake
 
 
-def required_stake(price: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:
+def required_stake(
+    price: int, segments: int, audits: int, verifiers: int, market: MarketParameters, skew: int = PARTS
+) -> int:
     """Return the least stake, in units, with which no cheat pays in a task of ``segments`` training segments at
     ``price``."""
-    cheats = _list_cheats(segments, audits, verifiers, market)
+    cheats = _list_cheats(segments, audits, verifiers, market, skew)
     return _stake_against(parts_of(price, market.outside_gain), price, segments, cheats)
 
 
-def deterring_stake(gain: int, price: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:
+def deterring_stake(
+    gain: int, price: int, segments: int, audits: int, verifiers: int, market: MarketParameters, skew: int = PARTS
+) -> int:
     """Return the least stake with which tampering that is worth ``gain`` does not pay. The auction may lower the
     solver's pay, so this holds for any pay up to ``price``."""
-    cheats = _list_cheats(segments, audits, verifiers, market)
+    cheats = _list_cheats(segments, audits, verifiers, market, skew)
     return max(_stake_against(gain, paid, segments, cheats) for paid in (0, price))
 
 
-def deterred_gain(stake: int, price: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:
+def deterred_gain(
+    stake: int, price: int, segments: int, audits: int, verifiers: int, market: MarketParameters, skew: int = PARTS
+) -> int:
     """Return the largest gain whose `deterring_stake` is at most ``stake``."""
-    cheats = _list_cheats(segments, audits, verifiers, market)
+    cheats = _list_cheats(segments, audits, verifiers, market, skew)
     gains = []
     for paid in (0, price):
-        for false_segments, detection in cheats:
+        for skipped, detection in cheats:
             expected_loss = parts_of(paid + stake // 2, detection)
-            saved = -(-false_segments * paid // segments)
+            saved = _compute_saving(skipped, paid, segments)
             gains.append(expected_loss - saved)
     return max(min(gains), 0)
 
 
-def solver_stake(price: int, fees: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:
+def solver_stake(
+    price: int, fees: int, segments: int, audits: int, verifiers: int, market: MarketParameters, skew: int = PARTS
+) -> int:
     """Return a solver's stake: `required_stake`, at least the market's share of all ``fees``, and enough to repay the
     audits."""
     least = max(parts_of(fees, market.solver_lock), covering_stake(fees - price))
-    return max(least, required_stake(price, segments, audits, verifiers, market))
+    return max(least, required_stake(price, segments, audits, verifiers, market, skew))
 
 
 def enough_audits(segments: int, verifiers: int, market: MarketParameters) -> int:

@@ -12,10 +12,12 @@ from solvent.runtime.deadlines import DeadlineQueue
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Pallet
 from solvent.runtime.pallets.blobs import Item
+from solvent.runtime.pallets.tasks.outlines import ProgramFacts
 from solvent.runtime.pallets.tasks.pricing import Estimate
 from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, Options, TaskSpec
 from solvent.runtime.state import Map, State
 from solvent.runtime.vm.check import Summary
+from solvent.runtime.vm.plan import StepPlan
 
 PALLET = Pallet("tasks")
 
@@ -235,6 +237,12 @@ DISTINCT: Map[bytes, int] = PALLET.map("distinct", Hash, U32)
 """Program hash -> how many distinct nodes it has; none for those that were named under runtime version 1."""
 RECOMPUTATION: Map[bytes, int] = PALLET.map("recomputation", Hash, U63)
 """Program hash -> its `recomputation_time`, a bound if it is deep, if a task has named it with `Options.recompute`."""
+FACTS: Map[bytes, ProgramFacts] = PALLET.map("facts", Hash, ProgramFacts)
+"""Program hash -> what a submission needs to know of it, if it was stored by its own call (`stored_programs`)."""
+PLANS: Map[bytes, StepPlan] = PALLET.map("plans", Hash, StepPlan)
+"""Plan hash -> the plan, while a task that is not pruned names it."""
+SEGMENT_OPERATIONS: Map[bytes, tuple[int, ...]] = PALLET.map("segment_operations", Hash, tuple[U63, ...])
+"""Task with a plan -> the scalar operations of each training segment, from segment 1."""
 AUDIT_PROGRAMS: Map[bytes, AuditPrograms] = PALLET.map("audit_programs", Hash, AuditPrograms)
 """Tolerant task -> the programs that its audits run besides the training program."""
 DERIVED: Map[bytes, bytes] = PALLET.map("derived", Hash, Hash)
@@ -272,7 +280,7 @@ LOOKS: DeadlineQueue[Look] = DeadlineQueue(PALLET, "looks", Look)
 RETRIES: DeadlineQueue[Look] = DeadlineQueue(PALLET, "retries", Look)
 """Tasks for which a draw has found nobody: they come after all others."""
 USES: Map[bytes, int] = PALLET.map("uses", Hash, U32)
-"""Program hash -> its reference count: how many tasks name the program, or have it derived."""
+"""Program or plan hash -> its reference count: the tasks that run it, and the accounts that have just stored it."""
 ENDED: DeadlineQueue[Turn] = DeadlineQueue(PALLET, "ended", Turn)
 """Tasks that are over, to be pruned (`pruning`)."""
 RETENTION = 300_000
@@ -530,6 +538,11 @@ class InvalidSpec(DispatchError):
 @PALLET.error
 class InvalidProgram(DispatchError):
     """A program breaks a rule of the operator table or of its own bounds."""
+
+
+@PALLET.error
+class UnknownProgram(DispatchError):
+    """A plan names a program that is not stored, or was stored without the schedule that the task needs."""
 
 
 @PALLET.error
