@@ -129,7 +129,7 @@ def _encode_request(
     state: State, placement_id: bytes, url: str, items: Sequence[Item], missing: dict[bytes, int]
 ) -> bytes:
     spec = tasks.require_task(state, placement_id).spec
-    program = tasks.PROGRAMS.get(state, spec.init_program or spec.program) or b""
+    program = tasks.PROGRAMS.get(state, tasks.first_program(state, spec.init_program or spec.program)) or b""
     roots = [item.root.hex() if item.root in missing else "" for item in items]
     return json.dumps({"url": url, "program": program.hex(), "roots": roots}).encode()
 

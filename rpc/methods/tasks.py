@@ -40,7 +40,7 @@ from solvent.runtime.codec import decode
 from solvent.runtime.errors import CodecError, DispatchError
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.groups.storage import MAXIMUM_MEMBERS
-from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.programs import check_steps
 from solvent.runtime.pallets.tasks.reserves import compute_reserves, require_demands_covered
 from solvent.runtime.releases.quotes import pool_as_of, price_as_of
 
@@ -80,7 +80,7 @@ def estimate(
         raise InvalidParameter("options", str(error)) from None
     try:
         result, price = price_as_of(rules, (spec, program, initProgram), network, asked)
-        checked = check_bytes(program)
+        checked = check_steps(program).first
         tasks.require_storable(result, checked, network.blobs)
         if rules > system.FIRST_RULES:
             require_demands_covered(price, compute_reserves(result, price, checked, network, asked))

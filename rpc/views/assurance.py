@@ -28,7 +28,8 @@ def render_assurance(
     """
     assurance = tasks.assurance_of(spec, estimate, market, options)
     sentences = [restate_amounts(assurance.text, (assurance.loss, assurance.deterred), "down"), ASSUMPTION]
-    against_collusion = compute_deterred_value(assurance.loss, estimate.solver_fee, coverage_of(spec, options), market)
+    coverage, skew = coverage_of(spec, options), tasks.skew_of(spec, estimate)
+    against_collusion = compute_deterred_value(assurance.loss, estimate.solver_fee, coverage, market, skew)
     if against_collusion < assurance.deterred:
         sentences.append(_describe_collusion(against_collusion, market))
     if pool is not None:

@@ -19,7 +19,7 @@ from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.releases.versions import as_of
 from solvent.runtime.state import State
-from solvent.runtime.vm.plan import unpack_steps
+from solvent.runtime.vm.plan import is_plan, unpack_steps
 from solvent.runtime.vm.program import MAX_NODES
 
 SORTITION_SINCE = 4
@@ -42,19 +42,18 @@ def price_as_of(
     """
     validate, carried = as_of(rules, tasks.validate_submission), tasks.carried_bytes(network.block)
     spec, training, init = submission
-    try:
-        packed = unpack_steps(training)
-        outline = build_outline(check_steps(training), options.recompute) if len(packed.programs) > 1 else None
-    except ProgramError as error:
-        raise tasks.InvalidProgram(str(error)) from None
-    if outline is not None:
+    if is_plan(training):
         if rules < tasks.PLANS_SINCE:
             raise tasks.InvalidSpec(
                 f"{PLAN.name} needs runtime version {PLAN.since}, and this network runs version {rules}: "
                 "give all batches one shape, or submit the task after the runtime upgrade"
             )
+        try:
+            outline = build_outline(check_steps(training), options.recompute)
+        except ProgramError as error:
+            raise tasks.InvalidProgram(str(error)) from None
         terms = network.market, rules, 5 * MAX_NODES, carried, options, network.blobs
-        return validate(spec, packed.programs[0], init, *terms, outline.plan, outline.others)
+        return validate(spec, unpack_steps(training).programs[0], init, *terms, outline.plan, outline.others)
     if rules >= tasks.MODELS_SINCE:
         return validate(*submission, network.market, rules, 5 * MAX_NODES, carried, options, network.blobs)
     if options == NO_OPTIONS:

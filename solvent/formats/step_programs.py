@@ -6,27 +6,34 @@ One program is stored as its own encoding. Several are a `PackedPlan`, which no 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from functools import lru_cache
 
-from solvent.runtime.codec import Record, decode, encode
-from solvent.runtime.errors import CodecError, ProgramError
-from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.codec import encode
+from solvent.runtime.pallets.tasks.programs import check_steps
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import CheckedProgram
-from solvent.runtime.vm.plan import MAX_ORDER, MAX_PROGRAMS, StepPlan, StepPrograms, compute_plan_root, join_programs
-from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES, Program
+from solvent.runtime.vm.plan import (
+    MAX_PACKED_BYTES,
+    PackedPlan,
+    StepPlan,
+    StepPrograms,
+    compute_plan_root,
+    is_plan,
+    unpack_steps,
+)
+from solvent.runtime.vm.program import Program
 
-MAX_PACKED_BYTES = MAX_PROGRAMS * MAX_EXACT_PROGRAM_BYTES + 2 * MAX_ORDER
-
-
-class PackedPlan(Record):
-    """A `StepPlan` with its programs' encodings in place of their roots."""
-
-    programs: tuple[bytes, ...]
-    order: bytes
-
-
-_PREFIX = encode(PackedPlan((), b"")).removesuffix(encode(()) + encode(b""))
+__all__ = [
+    "MAX_PACKED_BYTES",
+    "PackedPlan",
+    "check_steps",
+    "cut_steps",
+    "find_largest",
+    "hash_steps",
+    "is_plan",
+    "map_steps",
+    "pack_steps",
+    "unpack_steps",
+]
 
 
 def pack_steps(programs: Sequence[bytes], order: bytes) -> bytes:
@@ -36,35 +43,6 @@ def pack_steps(programs: Sequence[bytes], order: bytes) -> bytes:
         return used[0]
     positions = {index: used.index(programs[index]) for index in set(order)}
     return encode(PackedPlan(tuple(used), bytes(positions[index] for index in order)))
-
-
-def is_plan(data: bytes) -> bool:
-    """Return whether a stored form has several programs."""
-    return data.startswith(_PREFIX)
-
-
-def unpack_steps(data: bytes) -> PackedPlan:
-    """Undo `pack_steps`, without checking the programs. Raises `ProgramError`."""
-    if not is_plan(data):
-        return PackedPlan((data,), b"\0")
-    try:
-        packed: PackedPlan = decode(data, PackedPlan, max_bytes=MAX_PACKED_BYTES)
-    except CodecError as error:
-        raise ProgramError(f"not a plan of step programs: {error}") from None
-    if not 2 <= len(packed.programs) <= MAX_PROGRAMS:
-        raise ProgramError(f"a plan has 2 to {MAX_PROGRAMS} programs, not {len(packed.programs)}")
-    return packed
-
-
-def check_steps(data: bytes) -> StepPrograms:
-    """Return the checked programs behind their stored form. Raises `ProgramError`."""
-    return _check_plan(data) if is_plan(data) else StepPrograms((check_bytes(data),))
-
-
-@lru_cache(maxsize=2)  # eight large programs overflow the cache of `check_bytes`, and would evict each other in turn
-def _check_plan(data: bytes) -> StepPrograms:
-    packed = unpack_steps(data)
-    return join_programs([check_bytes(program) for program in packed.programs], packed.order)
 
 
 def hash_steps(data: bytes) -> bytes:

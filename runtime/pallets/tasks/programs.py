@@ -10,6 +10,7 @@ once per program and block. A program from before runtime version 7 has no index
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import lru_cache
 
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import state_tree
@@ -36,7 +37,7 @@ from solvent.runtime.vm.check import (
     require_distinct,
 )
 from solvent.runtime.vm.index import IndexedProgram, ProgramView, build_index, measure_index
-from solvent.runtime.vm.plan import StepPlan, StepPrograms, join_programs, unpack_steps
+from solvent.runtime.vm.plan import StepPlan, StepPrograms, is_plan, join_programs, unpack_steps
 from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES, MAX_NODES, Node, Program
 from solvent.runtime.weights import CALLS
 
@@ -103,9 +104,13 @@ def check_bytes(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
 
 def check_steps(data: bytes) -> StepPrograms:
     """Return the checked programs behind an encoded program or `PackedPlan`. Raises `ProgramError`."""
+    return _check_plan(data) if is_plan(data) else StepPrograms((check_bytes(data),))
+
+
+@lru_cache(maxsize=2)  # eight large programs overflow the cache of `check_bytes`, and would evict each other in turn
+def _check_plan(data: bytes) -> StepPrograms:
     packed = unpack_steps(data)
-    programs = tuple(check_bytes(program) for program in packed.programs)
-    return StepPrograms(programs) if len(programs) == 1 else join_programs(programs, packed.order)
+    return join_programs([check_bytes(program) for program in packed.programs], packed.order)
 
 
 def check_weight(length: int, distinct: int | None = None) -> int:
