@@ -19,7 +19,8 @@ from solvent.certificates.evidence import NotChecked, quote, require
 from solvent.certificates.findings import KEPT_FORMAT, NO_TOKENIZER, STATED_FORMAT, show_some
 from solvent.certificates.folder import read_file
 from solvent.certificates.parsing import parse_json
-from solvent.certificates.records import Certified, hash_program
+from solvent.certificates.plans import hash_program
+from solvent.certificates.records import Certified
 from solvent.certificates.redirects import ADAPTER_CONFIG, MODULES_FILE, TOKENIZER_CONFIG, is_configuration
 from solvent.certificates.stamps import STAMP_OF_FILE, drop_stamps
 from solvent.certificates.weights import is_format_outdated

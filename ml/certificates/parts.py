@@ -6,7 +6,8 @@ from collections.abc import Sequence
 from functools import lru_cache
 from itertools import pairwise
 
-from solvent.certificates.records import Certified, SettledTask, hash_program
+from solvent.certificates.plans import hash_program
+from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.standings import continues_training, resumes_origin
 from solvent.ml.training.cut_inputs import cut_inputs
 from solvent.ml.training.datasets.data import data_root_of
@@ -25,9 +26,10 @@ def list_first_tasks(certified: Certified) -> list[SettledTask]:
 
 
 def list_parts(certified: Certified) -> list[SettledTask]:
-    """Return the certified task and those before it that ran the same program and schedule, in training order.
+    """Return the certified task and those before it that ran the same programs and schedule, in training order.
 
-    Of a part that `is_cut`, that holds only for the program. `cut_inputs_of` compares its samples and scalars.
+    Of a part that `is_cut`, that holds only for the programs and their order. `cut_inputs_of` compares its samples
+    and scalars.
     """
     parts = [certified.last]
     while is_cut(certified, parts[0]):
@@ -38,9 +40,9 @@ def list_parts(certified: Certified) -> list[SettledTask]:
 
 
 def is_cut(certified: Certified, task: SettledTask) -> bool:
-    """Return whether a task copies the whole final state of another, and trains on with the same program."""
+    """Return whether a task copies the whole final state of another, and trains on with the next steps' programs."""
     spec = task.spec
-    train = certified.programs.get(spec.program)
+    train = certified.programs.get(certified.get_plan(spec).programs[0])
     if train is None or spec.base or not resumes_origin(certified, task):
         return False
     if len({origin.base for origin in task.origins}) > 1:

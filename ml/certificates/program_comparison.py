@@ -8,7 +8,8 @@ from dataclasses import replace as replace_fields
 
 from solvent.certificates import Verified
 from solvent.certificates.evidence import show_hash
-from solvent.certificates.records import Certified, SettledTask, hash_program
+from solvent.certificates.plans import describe_steps, find_other_step
+from solvent.certificates.records import Certified, SettledTask
 from solvent.ml.certificates.differences import (
     Comparison,
 )
@@ -22,6 +23,7 @@ from solvent.ml.submitter.inputs.equivalence import (
     uses_randomness,
 )
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.differences import Kind
 from solvent.ml.training.local import read_inputs
 from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.tensors import Tensors
@@ -30,6 +32,8 @@ from solvent.runtime.codec import replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
+
+PADDED = "but with padding that may change the result"
 
 
 def has_sizes(bundle: Bundle, spec: TaskSpec) -> bool:
@@ -43,8 +47,8 @@ def has_scalars(bundle: Bundle, spec: TaskSpec) -> bool:
 
 
 def is_same_training(bundle: Bundle, spec: TaskSpec) -> bool:
-    """Return whether a bundle has a task's training step, sizes, order and step scalars."""
-    is_same_step = hash_program(bundle.record.train) == spec.program
+    """Return whether a bundle has a task's step programs, sizes, order and step scalars."""
+    is_same_step = bundle.program_root == spec.program
     # The submitter chooses the seed of a shuffle, but recorded batches have only one order.
     is_same_order = choose_order(bundle.record.scalar_names, spec.data.order_seed) == spec.data.order_seed
     return is_same_step and is_same_order and has_sizes(bundle, spec) and has_scalars(bundle, spec)
@@ -53,7 +57,7 @@ def is_same_training(bundle: Bundle, spec: TaskSpec) -> bool:
 def depends_on_seed(bundle: Bundle) -> bool:
     """Return whether a task's seed decides its first weights, its dropout or the order of its samples."""
     record = bundle.record
-    programs = [check_bytes(program) for program in (record.train, record.init) if program]
+    programs = [*bundle.programs.programs, *([check_bytes(record.init)] if record.init else [])]
     return RECORDED not in record.scalar_names or any(map(uses_randomness, programs))
 
 
@@ -75,6 +79,9 @@ def compare_program(comparison: Comparison, verified: Verified, parts: Sequence[
     source = comparison.source
     if all(is_same_training(bundle, part.spec) for part in parts if not part.origins):
         comparison.has_program = True
+        # With several programs, the same file may need no such padding. The publisher chose the task with one.
+        if any(refusal.kind is Kind.PADDING for refusal in bundle.refusals):
+            comparison.remarks.append(PADDED)
     elif not has_sizes(bundle, spec):
         cause = f"the {source} has another number of steps or batch size than the certified task"
         comparison.contradict(cause, _read_training)
@@ -85,6 +92,9 @@ def compare_program(comparison: Comparison, verified: Verified, parts: Sequence[
             "training's scalars.bin to tell by how much",
             _read_training,
         )
+    elif (step := _find_misplaced_program(comparison, verified.certified, spec)) is not None:
+        cause = f"the certified task has the {source}'s step programs in another order, first in run {step + 1:,}"
+        comparison.contradict(cause, _read_training)
     elif _trains_differently(comparison, verified.certified, spec, table):
         cause = f"the {source} describes another training: it has another model, other learning rates or other losses"
         comparison.contradict(cause, _read_training)
@@ -110,9 +120,18 @@ def _find_table(verified: Verified, bundle: Bundle, spec: TaskSpec) -> bytes | N
     return input_files.read_scalars(verified.folder, spec)
 
 
+def _find_misplaced_program(comparison: Comparison, certified: Certified, spec: TaskSpec) -> int | None:
+    """Return the first step in which a task runs one of a bundle's programs that the bundle has for other batches."""
+    theirs = certified.get_plan(spec)
+    own = describe_steps(comparison.bundle.record.train)
+    if comparison.samples is None or not set(theirs.programs) <= set(own.programs):  # other batches have other shapes
+        return None
+    return find_other_step(theirs, range(spec.scalar_rows), own, 0)
+
+
 def _trains_differently(comparison: Comparison, certified: Certified, spec: TaskSpec, table: bytes) -> bool:
     bundle = comparison.bundle
-    train = certified.programs.get(spec.program, b"")
+    train = certified.pack_steps(spec) or b""
     init = bundle.record.init if spec.base else certified.programs.get(spec.init_program, b"")
     record = replace(bundle.record, train=train, init=init, scalar_names=spec.scalar_names)
     theirs = _Certified(bundle.folder, record, table)

@@ -7,14 +7,15 @@ from pathlib import Path
 
 from solvent.certificates.statement import SCALARS_FILE
 from solvent.certificates.validation import SCALAR_BYTES
+from solvent.formats.step_programs import check_steps, find_largest
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.loss_loops import SPARE_BYTES
 from solvent.ml.exact.placement import place_compactly
 from solvent.ml.training.saved_models.input_files import list_input_files
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.pallets.tasks.footprints import LAUNCH_BYTES
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.vm.schedule import find_read_only, prefers_recomputation, require_schedule
 
 INDEX_BYTES = 8
@@ -62,12 +63,19 @@ def _measure_executor(program: CheckedProgram) -> int:
     return place_compactly(program, instructions).size
 
 
-def is_comparable(certified_program: bytes, own_program: bytes) -> bool:
-    """Return whether a certificate's program costs about as much as the reader's, so that it may run unannounced."""
-    theirs = check_bytes(certified_program)
-    own = check_bytes(own_program)
-    has_operations = theirs.gas <= max(COMPARABLE_FACTOR * own.gas, SMALL_OPERATIONS)
-    return has_operations and measure_memory(theirs, 1) <= max(COMPARABLE_FACTOR * measure_memory(own, 1), SMALL_BYTES)
+def is_comparable(certified_programs: bytes, own_programs: bytes) -> bool:
+    """Return whether a certificate's programs cost about as much as the reader's, so that they may run unannounced.
+
+    Both are in their stored form. The most expensive step of each counts.
+    """
+    theirs = check_steps(certified_programs)
+    own = check_steps(own_programs)
+    has_operations = find_largest(theirs).gas <= max(COMPARABLE_FACTOR * find_largest(own).gas, SMALL_OPERATIONS)
+    return has_operations and _measure_peak(theirs) <= max(COMPARABLE_FACTOR * _measure_peak(own), SMALL_BYTES)
+
+
+def _measure_peak(steps: StepPrograms) -> int:
+    return max(measure_memory(program, 1) for program in steps.programs)
 
 
 def count_backed_steps(folder: Path) -> int:

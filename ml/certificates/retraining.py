@@ -107,9 +107,11 @@ def _locate_cuts(certified: Certified) -> dict[bytes, tuple[SettledTask, range]]
     """Return, for each part that was cut, the task that has the whole recording, and its steps in that."""
     cuts: dict[bytes, tuple[SettledTask, range]] = {}
     in_order = _sort_tasks(certified, _trace_bases(certified, None))
-    # Parts share their program, so they stay in order, and each program is decoded once.
-    for task in sorted(in_order, key=lambda task: task.spec.program):
-        if is_cut(certified, task):
+    # Sorted by program, so that each is decoded once.
+    by_program = sorted(certified.lineage.values(), key=lambda task: certified.get_plan(task.spec).programs[0])
+    cut_ids = {task.id for task in by_program if is_cut(certified, task)}
+    for task in in_order:
+        if task.id in cut_ids:
             before = certified.lineage[task.origins[0].base]
             whole, done = cuts.get(before.id, (before, range(before.spec.first_step + before.spec.steps)))
             cuts[task.id] = whole, range(done.stop, done.stop + task.spec.steps)
@@ -186,7 +188,7 @@ def _collect_start(replay: TaskReplay, ends: Mapping[bytes, Tensors], end_roots:
 def _collect_merged(replay: TaskReplay, ends: Mapping[bytes, Tensors]) -> Tensors:
     """Return the start of a merge, which calls each tensor by a number, a slash, and its name in its origin."""
     task = replay.task
-    names = [name for name, _, _ in replay.get_program(0).start_state]
+    names = [name for name, _, _ in replay.get_programs(0).first.start_state]
     bases = (origin.base for origin in task.origins for _ in range(origin.tensors))
     state = {name: ends[base].get(name.partition("/")[2]) for name, base in zip(names, bases, strict=False)}
     known = {name: tensor for name, tensor in state.items() if tensor is not None}

@@ -15,7 +15,6 @@ from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.claims import TEST_ROWS, Standing, are_files_confirmed, examining
 from solvent.certificates.evidence import count, require
 from solvent.certificates.metrics import compute_metrics, show_metrics
-from solvent.certificates.records import hash_program
 from solvent.certificates.score_findings import assume_program, assume_workers, is_vouched, name_score
 from solvent.certificates.scores import Score
 from solvent.certificates.weights import read_model_leaves
@@ -43,7 +42,7 @@ class Compiled:
 
     def is_program_of(self, score: Score) -> bool:
         """Return whether a score's task ran this program."""
-        return hash_program(self.bundle.record.train) == score.task.spec.program
+        return self.bundle.program_root == score.task.spec.program
 
 
 @contextmanager

@@ -33,7 +33,7 @@ def plan_score(score: Score, limit: int | None, finder: InputFinder) -> TaskRepl
 
 def build_first_state(replay: TaskReplay, model: Tensors) -> Tensors:
     """Return a model's tensors with an evaluation's empty tables and counters."""
-    state = replay.get_program(replay.segments[0]).start_state
+    state = replay.get_programs(replay.segments[0]).first.start_state
     return model | {name: np.zeros(kind.shape, DTYPES[kind.dtype]) for name, _, kind in state if name not in model}
 
 

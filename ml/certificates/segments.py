@@ -7,13 +7,13 @@ from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass
 
 from solvent.certificates.evidence import InvalidCertificate, count, show_hash
-from solvent.certificates.records import Certified, SettledTask, list_programs
+from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.validation import validate_programs
 from solvent.machine.resources import available_memory
 from solvent.machine.sizes import format_size
 from solvent.ml.certificates.program_costs import count_rows, measure_lent, measure_memory
 from solvent.ml.exact.backend import Backend
-from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.progress import stage
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.large_arrays import read_ahead
@@ -26,6 +26,7 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import segment_count, segment_job
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job
+from solvent.runtime.vm.plan import StepPlan, StepPrograms, count_runs
 
 STATE_COPIES = 3
 """The states that a replay holds besides the executor's: the first one, and a segment's start and end."""
@@ -57,16 +58,27 @@ class TaskReplay:
     def training_steps(self) -> int:
         """How many steps it runs, without the initialization."""
         spec = self.task.spec
-        first = max(self.segments.start - 1, 0) * spec.checkpoint_interval
-        return min((self.segments.stop - 1) * spec.checkpoint_interval, spec.steps) - first
+        return min((self.segments.stop - 1) * spec.checkpoint_interval, spec.steps) - self._skipped_steps
 
-    def get_program(self, segment: int) -> CheckedProgram:
-        """Return the program that a segment runs."""
-        return check_bytes(self.certified.programs[self.get_program_root(segment)])
+    @property
+    def _skipped_steps(self) -> int:
+        return max(self.segments.start - 1, 0) * self.task.spec.checkpoint_interval
 
-    def get_program_root(self, segment: int) -> bytes:
-        """Return the root of the program that a segment runs."""
-        return self.task.spec.program if segment else self.task.spec.init_program
+    def get_programs(self, segment: int) -> StepPrograms:
+        """Return the programs that a segment chooses from. `measure_work` has validated that they fit together."""
+        plan = self._get_plan(segment)
+        return StepPrograms(tuple(check_bytes(self.certified.programs[root]) for root in plan.programs), plan.order)
+
+    def count_runs(self, segment: int) -> dict[bytes, int]:
+        """Return, by root, how often it runs each program of the initialization (segment 0) or else of the training."""
+        plan = self._get_plan(segment)
+        first_step = self.task.spec.first_step + self._skipped_steps
+        steps = self.training_steps if segment else 1
+        return {root: count_runs(plan.order, index, first_step, steps) for index, root in enumerate(plan.programs)}
+
+    def _get_plan(self, segment: int) -> StepPlan:
+        spec = self.task.spec
+        return self.certified.get_plan(spec) if segment else StepPlan((spec.init_program,), b"\0")
 
 
 @dataclass(frozen=True)
@@ -125,22 +137,24 @@ def measure_work(replays: Sequence[TaskReplay], kept_states: int = 0) -> Work:
     """
     work = Work()
     runs: dict[bytes, Work] = {}
-    roots = {root for replay in replays for root in list_programs(replay.task.spec)}
+    certified = replays[0].certified
+    roots = {root for replay in replays for root in certified.list_programs(replay.task.spec)}
     with stage("checking", len(roots), "programs") as advance:
-        validate_programs(replays[0].certified, [replay.task for replay in replays], on_checked=advance)
+        validate_programs(certified, [replay.task for replay in replays], on_checked=advance)
     computed: set[str] = set()
     with stage("planning", len(replays), "tasks") as advance:
         for done, replay in enumerate(replays, 1):
             for segments in _group_by_program(replay):
-                root = replay.get_program_root(segments[0])
-                if root not in runs:
-                    program = replay.get_program(segments[0])
-                    runs[root] = _measure_run(program, kept_states, computed)
-                    if 0 in segments:
-                        computed |= {name for name, _, _ in program.state} - find_taken(program)
-                run = runs[root]
-                steps = 1 if 0 in segments else replay.training_steps
-                work += Work(len(segments), steps, steps * run.operations, run.memory, steps * run.samples, run.mapped)
+                work += Work(len(segments))
+                # A program that these steps never run counts too: the executor has room for all.
+                for root, steps in replay.count_runs(segments[0]).items():
+                    if root not in runs:
+                        program = check_bytes(certified.programs[root])
+                        runs[root] = _measure_run(program, kept_states, computed)
+                        if 0 in segments:
+                            computed |= {name for name, _, _ in program.state} - find_taken(program)
+                    run = runs[root]
+                    work += Work(0, steps, steps * run.operations, run.memory, steps * run.samples, run.mapped)
             advance(done)
     available = available_memory()
     if work.memory > available:
@@ -174,9 +188,9 @@ def run_segments(replay: TaskReplay, state: Tensors, backend: Backend, on_step: 
     read_ahead(state.values(), available_memory())
     roots = task.checkpoints or (*[b""] * (segment_count(task.spec) - 1), task.task.final_root)
     for segments in _group_by_program(replay):
-        program = replay.get_program(segments[0])
-        executor = Executor(program, backend=backend)
-        runner = StepRunner(program, segment_job(task.spec, roots, segments[0]), inputs, executor=executor)
+        programs = replay.get_programs(segments[0])
+        executor = StepExecutor(programs, backend=backend)
+        runner = StepRunner(programs, segment_job(task.spec, roots, segments[0]), inputs, executor=executor)
         for segment in segments:
             job = segment_job(task.spec, roots, segment)
             end = _run_job(runner, job, state, on_step)

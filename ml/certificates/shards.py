@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from solvent.certificates.records import Certified, SettledTask, hash_program
+from solvent.certificates.records import Certified, SettledTask
 from solvent.ml.backend.inputs.start_state import with_init
 from solvent.ml.certificates.formats import is_same_init
 from solvent.ml.certificates.program_costs import SMALL_STEPS
@@ -133,7 +133,7 @@ def _is_merge(certified: Certified, task: SettledTask, layout: Layout, bases: li
 def _summarize(bundle: Bundle) -> tuple[object, ...]:
     record = bundle.record
     data = (record.data_root, record.fields, record.samples, record.batch_size)
-    return hash_program(record.train), data, tensor_root(bundle.scalars), record.scalar_names, record.steps
+    return bundle.program_root, data, tensor_root(bundle.scalars), record.scalar_names, record.steps
 
 
 def _summarize_task(task: SettledTask) -> tuple[object, ...]:

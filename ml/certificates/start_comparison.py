@@ -114,8 +114,8 @@ def compare_inherited(comparison: Comparison, certified: Certified, spec: TaskSp
 def _compare_tensors(comparison: Comparison, verified: Verified, spec: TaskSpec) -> None:
     bundle = comparison.bundle
     final = read_leaves(verified)
-    frozen = find_untouched(check_bytes(bundle.record.train)) & final.keys()
-    is_last = spec.program == verified.certified.last.spec.program
+    frozen = find_untouched(bundle.programs.first) & final.keys()
+    is_last = _has_last_programs(verified.certified, spec)
     if is_last and (other := _read_layout(bundle) ^ {(name, (leaf.dtype, leaf.shape)) for name, leaf in final.items()}):
         comparison.contradict(f"{OTHER_BASE}: it has other tensors, {show_some(sorted(dict(other)))}", _read_layout)
         return
@@ -162,6 +162,11 @@ def _compare_tensors(comparison: Comparison, verified: Verified, spec: TaskSpec)
         comparison.doubt(f"{UNCONFIRMED}: {OTHER_BASE}, or it is drawn or rounded otherwise{where}. {OTHER_CPU}.")
 
 
+def _has_last_programs(certified: Certified, spec: TaskSpec) -> bool:
+    """Return whether a task has the programs of the certified one, which has only some of them if it was cut."""
+    return set(certified.get_plan(spec).programs) >= set(certified.get_plan(certified.last.spec).programs)
+
+
 def _find_loaded(bundle: Bundle, names: set[str]) -> set[str]:
     """Return those of a bundle's start tensors that its base model's files have. No CPU rounds these."""
     place = read_base_name(bundle.model_format.files.get(ADAPTER_CONFIG, ""))
@@ -182,7 +187,7 @@ def _read_shape(name: str, leaf: Leaf) -> tuple[int, ...]:
 
 
 def _read_layout(bundle: Bundle) -> set[tuple[str, tuple[str, tuple[int, ...]]]]:
-    layout = state_layout(check_bytes(bundle.record.train))
+    layout = state_layout(bundle.programs.first)
     return {(name, kind) for name, kind in layout.items() if name.startswith(MODEL_PREFIX)}
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from solvent.certificates import Verified
 from solvent.certificates.claims import TRAINING
@@ -25,6 +26,7 @@ from solvent.ml.certificates.other_compilers import describe_other_compiler
 from solvent.ml.certificates.parts import is_cut, list_first_tasks, list_parts
 from solvent.ml.certificates.program_comparison import has_sizes, is_same_training
 from solvent.ml.certificates.program_costs import count_backed_steps
+from solvent.ml.certificates.program_limits import compile_limited, infer_limit
 from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
 from solvent.ml.certificates.start_comparison import as_submitted, compare_start, has_reinitialized, lacks_halves
@@ -65,7 +67,12 @@ def _bind_compiler(verified: Verified, file: Path, as_script: bool = False) -> C
     archive = {"reinitialize": True} if has_reinitialized(verified, first.spec) else None
     threads = find_threads(verified)
     compile_file = partial(capture, file, archive=archive, as_script=as_script, for_verification=True, threads=threads)
-    return lambda *arguments: as_submitted(verified.certified, first.spec, compile_file(*arguments))
+    limit = infer_limit(verified, list_parts(verified.certified)[0])
+
+    def compile_as_submitted(*arguments: Any) -> Bundle:
+        return as_submitted(verified.certified, first.spec, compile_limited(limit, partial(compile_file, *arguments)))
+
+    return compile_as_submitted
 
 
 def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:

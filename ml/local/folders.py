@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from solvent.certificates.evidence import LocalEvidence, LocalTask
+from solvent.certificates.plans import split_programs
 from solvent.certificates.validation import verify_tasks
 from solvent.ml.backend.folders.folder_inputs import Warn, add_training_inputs
 from solvent.ml.training.bundle import Bundle
@@ -44,7 +45,7 @@ def build_local_spec(
     order = choose_order(record.scalar_names, order_seed)
     return TaskSpec(
         salt=bytes(HASH_BYTES),
-        program=check_bytes(record.train).root,
+        program=bundle.program_root,
         init_program=check_bytes(record.init).root if record.init else b"",
         base=base.id if base else b"",
         start=base.final_root if base else bundle.start_root,
@@ -109,4 +110,4 @@ def build_evidence(lineage: Sequence[LocalResult]) -> LocalEvidence:
     """Return what a folder stores of some tasks, which are given with the oldest first."""
     tasks, bundles = zip(*reversed(lineage), strict=True)
     programs = (program for bundle in bundles for program in (bundle.record.train, bundle.record.init))
-    return LocalEvidence(tasks, tuple(dict.fromkeys(filter(None, programs))))
+    return LocalEvidence(tasks, split_programs(programs))

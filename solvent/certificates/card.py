@@ -279,6 +279,8 @@ def _describe_steps(certified: Certified) -> Iterator[str]:
     unit = "micro-batch" if accumulates(first) else "step"
     yield f"Last {unit} of the program: {last_step:,} of {first.scalar_rows:,}{division}"
     yield f"Stored samples in a {unit}: {first.data.batch_size:,} of {first.data.sample_count:,}"
+    if plan := certified.plans.get(first.program):
+        yield f"Step programs: {len(plan.programs)}, in a fixed order; a {unit} may read only a part of those samples"
     yield f"Mode: {escape_markdown(', '.join(sorted({task.spec.mode for task in certified.lineage.values()})))}"
 
 

@@ -6,6 +6,7 @@ import json
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from solvent.certificates.evidence import (
@@ -21,13 +22,12 @@ from solvent.certificates.evidence import (
 )
 from solvent.certificates.finality import CHAIN_KEYS, FOUNDER_KEYS
 from solvent.certificates.finality_proofs import collect_blocks
+from solvent.certificates.plans import decode_plan, encodes_plan, hash_entry, read_entry, split_programs
 from solvent.certificates.records import (
     TASK_MAPS,
     NotSettled,
     SettledTask,
-    hash_program,
     list_bases,
-    list_programs,
     read_lineage,
 )
 from solvent.certificates.saved_evidence import read_saved_program, read_saved_settlement
@@ -56,7 +56,8 @@ def collect_evidence(client: Client, name: bytes, programs: Iterable[bytes] = ()
 
     :param client: The connection to a node. An archive node also has the records that others have pruned.
     :param name: The task's id.
-    :param programs: Canonical programs that the caller has, for when the chain has pruned them.
+    :param programs: Programs that the caller has, for when the chain has pruned them: as a bundle stores them, or as
+        evidence lists them.
     :param timeout: How long to wait for finality, in seconds.
     :raises NotSettled: The task or one of its ancestors has not settled.
     :raises WaitTimedOut: The settlement is not final in time.
@@ -78,11 +79,8 @@ def collect_evidence(client: Client, name: bytes, programs: Iterable[bytes] = ()
         except NotSettled as error:
             _wait_for_finality(client, error.task, deadline)
     archived = tuple(filter(None, (_find_archived(client, state, settled) for settled in lineage.values())))
-    known = {hash_program(data): data for data in programs}
-    named = {root: settled.id for settled in lineage.values() for root in list_programs(settled.spec)}
-    fetched = (known.get(root) or _find_program(client, state, task, root) for root, task in named.items())
     genesis = genesis_header(tree.root)
-    canonical = tuple(filter(None, fetched))
+    canonical = _collect_programs(client, state, lineage, programs)
     milestones = prove_milestones(client, head)
     past = prove_pruned_pools(client, verify_entries(head, (*entries, milestones)), lineage)
     if past:
@@ -188,9 +186,25 @@ def _find_archived(client: Client, state: State, settled: SettledTask) -> Archiv
     return read_saved_settlement(settled.record) or _read_archived(client, state, settled.id)
 
 
+def _collect_programs(
+    client: Client, state: State, lineage: Mapping[bytes, SettledTask], given: Iterable[bytes]
+) -> tuple[bytes, ...]:
+    """Return the programs and the step plans of a lineage, as far as they can be found."""
+    known = {hash_entry(entry): entry for entry in split_programs(given)}
+    found: dict[bytes, bytes] = {}
+    for settled in lineage.values():
+        roots = [settled.spec.program, settled.spec.init_program]
+        for root in roots:
+            if root and root not in found:
+                found[root] = known.get(root) or _find_program(client, state, settled.id, root) or b""
+                if encodes_plan(found[root]):
+                    roots += decode_plan(found[root]).programs
+    return tuple(filter(None, found.values()))
+
+
 def _find_program(client: Client, state: State, name: bytes, root: bytes) -> bytes | None:
-    program: bytes | None = client.read(tasks.PROGRAMS, root)
-    return program or read_saved_program(root) or _read_pruned(client, state, name, tasks.PROGRAMS, root)
+    pruned = partial(_read_pruned, client, state, name)
+    return read_entry(client.read, root) or read_saved_program(root) or read_entry(pruned, root)
 
 
 def _read_archived(client: Client, state: State, name: bytes) -> Archived | None:

@@ -90,8 +90,8 @@ class Evidence(Record):
 
     ``founders`` are entries of the ``genesis`` state that name the first validators. ``blocks`` are the blocks that
     changed the validator set, unless skipped, and lastly the *proof block*. ``entries`` are from its state: first the
-    chain's, then one group for each task of the lineage. ``programs`` are canonical bytes, which the specs name by
-    their hashes.
+    chain's, then one group for each task of the lineage. ``programs`` are the canonical bytes of programs and of
+    step plans (`solvent.certificates.plans`), which the specs and the plans name by their hashes.
     """
 
     task: Hash

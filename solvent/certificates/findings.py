@@ -396,7 +396,7 @@ def _list_doubts(certified: Certified, weights: Weights) -> Iterator[Doubt]:
 
 def _check_omitted(certified: Certified, omitted: Set[str]) -> Iterator[str]:
     """Yield a doubt unless training left alone the tensors that a loader takes from a base model, or computes."""
-    roots = {task.spec.program for task in certified.lineage.values()}
+    roots = {root for task in certified.lineage.values() for root in certified.get_plan(task.spec).programs}
     changed: set[str] = set()
     for root in roots & certified.programs.keys():
         program = decode_interface(certified.programs[root])

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from graphlib import TopologicalSorter
 from typing import Any, NamedTuple
 
 from solvent.certificates.evidence import (
@@ -22,7 +24,9 @@ from solvent.certificates.evidence import (
     verify_entries,
 )
 from solvent.certificates.finality import Chain, verify_chain
+from solvent.certificates.plans import decode_plan, encodes_plan, find_other_step, hash_program
 from solvent.runtime.block import Header, header_hash
+from solvent.runtime.codec import encode
 from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.proofs.pools import count_replaced, find_milestone
 from solvent.runtime.pallets.proofs.settlements import (
@@ -35,8 +39,8 @@ from solvent.runtime.pallets.proofs.settlements import (
 from solvent.runtime.pallets.proofs.storage import PASSED
 from solvent.runtime.pallets.tasks.spec import first_segment, segment_count
 from solvent.runtime.state import Map, State
-from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import encodes_deep_program
+from solvent.runtime.vm.plan import PackedPlan, StepPlan, compute_plan_root
 
 TASK_MAPS: tuple[Map[bytes, Any], ...] = (
     tasks.TASKS,
@@ -148,6 +152,13 @@ class SettledTask:
         return not self.replayed.issuperset(range(1, segment_count(self.spec)))
 
 
+class Resumption(NamedTuple):
+    """The task whose plan a later one goes on with, and the ``steps`` of that plan which the later one ran."""
+
+    whole: SettledTask
+    steps: range
+
+
 @dataclass(frozen=True)
 class Certified:
     """What a certificate's evidence proves, if its chain is trusted.
@@ -155,11 +166,13 @@ class Certified:
     :ivar chain: None if the tasks ran without one. All of this is then only the publisher's word.
     :ivar lineage: The tasks by id: the certified one first, then its ancestors, the nearest first.
     :ivar programs: The canonical bytes of their programs, by root.
+    :ivar plans: The step plans of those that have several training programs, by root.
     """
 
     chain: Chain | None
     lineage: Mapping[bytes, SettledTask]
     programs: Mapping[bytes, bytes]
+    plans: Mapping[bytes, StepPlan] = field(default_factory=dict)
 
     @property
     def is_local(self) -> bool:
@@ -187,11 +200,45 @@ class Certified:
         """Whether it has a program that no runtime version before 7 accepts."""
         return any(task.is_deep for task in self.lineage.values())
 
+    def get_plan(self, spec: tasks.TaskSpec) -> StepPlan:
+        """Return a task's training programs and their order. A missing plan counts as one missing program."""
+        return self.plans.get(spec.program) or StepPlan((spec.program,), b"\0")
+
+    def list_programs(self, spec: tasks.TaskSpec) -> list[bytes]:
+        """Return the roots of a task's training programs, and of its init program."""
+        return [root for root in (*self.get_plan(spec).programs, spec.init_program) if root]
+
+    def pack_steps(self, spec: tasks.TaskSpec) -> bytes | None:
+        """Return a task's training programs in the stored form of a bundle; None if it lacks one."""
+        plan = self.get_plan(spec)
+        if not self.programs.keys() >= set(plan.programs):
+            return None
+        programs = tuple(self.programs[root] for root in plan.programs)
+        return encode(PackedPlan(programs, plan.order)) if len(programs) > 1 else programs[0]
+
+    @cached_property
+    def resumptions(self) -> Mapping[bytes, Resumption]:
+        """By id, the tasks that upload the final state of their first origin, and go on with its training's programs.
+
+        Such a task counts its steps from 0, and so has an order of its own. It may have only some of the programs.
+        """
+        origins = {name: [task.origins[0].base] for name, task in self.lineage.items() if task.origins}
+        found: dict[bytes, Resumption] = {}
+        for name in filter(origins.__contains__, TopologicalSorter(origins).static_order()):
+            spec = self.lineage[name].spec
+            before = self.lineage[origins[name][0]]
+            whole, done = found.get(before.id) or Resumption(before, list_global_steps(before.spec))
+            steps = list_global_steps(spec)
+            other_step = find_other_step(self.get_plan(spec), steps, self.get_plan(whole.spec), done.stop)
+            if before.task.final_root == spec.start and other_step is None:
+                found[name] = Resumption(whole, range(done.stop, done.stop + spec.steps))
+        return found
+
     def list_lacking(self, settled: SettledTask) -> list[str]:
         """Return the names of the parts of a full certificate that are missing for a task."""
         if settled.is_local:
             return []
-        has_programs = all(root in self.programs for root in list_programs(settled.spec))
+        has_programs = all(root in self.programs for root in self.list_programs(settled.spec))
         records = {
             "record": settled.record,
             "stakes": settled.stake,
@@ -211,12 +258,25 @@ def verify_evidence(evidence: AnyEvidence) -> Certified:
         lineage = read_lineage(state, evidence.task, evidence.archived)
         if isinstance(evidence, EvidenceWithPast):
             lineage = add_pruned_pools(lineage, state, evidence.past)
-    named = {root for settled in lineage.values() for root in list_programs(settled.spec)}
-    require(len(evidence.programs) <= len(named), "the certificate has more programs than its tasks name")
-    programs = {hash_program(data): data for data in evidence.programs}
+    certified = Certified(chain, lineage, {}, _read_plans(lineage, evidence.programs))
+    named = {root for settled in lineage.values() for root in certified.list_programs(settled.spec)}
+    most_entries = len(named) + len(certified.plans)
+    require(len(evidence.programs) <= most_entries, "the certificate has more programs than its tasks name")
+    programs = {hash_program(data): data for data in evidence.programs if not encodes_plan(data)}
     require(programs.keys() <= named, "a program in the certificate is not one that its tasks name")
     require(chain or programs.keys() == named, "the certificate lacks a program that its tasks name")
-    return Certified(chain, _mark_deep(lineage, programs), programs)
+    return _mark_deep(replace(certified, programs=programs))
+
+
+def _read_plans(lineage: Mapping[bytes, SettledTask], entries: Iterable[bytes]) -> dict[bytes, StepPlan]:
+    named = {settled.spec.program for settled in lineage.values()}
+    plans: dict[bytes, StepPlan] = {}
+    for plan in map(decode_plan, filter(encodes_plan, entries)):
+        root = compute_plan_root(plan)
+        require(root in named, "a step plan in the certificate is not one that its tasks name")
+        require(root not in plans, "the certificate has a step plan twice")
+        plans[root] = plan
+    return plans
 
 
 def _read_local_lineage(evidence: LocalEvidence) -> dict[bytes, SettledTask]:
@@ -247,25 +307,20 @@ def _read_local_lineage(evidence: LocalEvidence) -> dict[bytes, SettledTask]:
     return dict(reversed(lineage.items()))
 
 
-def _mark_deep(lineage: Mapping[bytes, SettledTask], programs: Mapping[bytes, bytes]) -> dict[bytes, SettledTask]:
-    deep = {root for root, data in programs.items() if encodes_deep_program(data)}
-    marked = dict(lineage)
-    for name, task in lineage.items():
-        roots = set(list_programs(task.spec))
+def _mark_deep(certified: Certified) -> Certified:
+    deep = {root for root, data in certified.programs.items() if encodes_deep_program(data)}
+    marked = dict(certified.lineage)
+    for name, task in certified.lineage.items():
+        roots = set(certified.list_programs(task.spec))
         is_deep = not roots.isdisjoint(deep)
-        if is_deep or roots <= programs.keys():
+        if is_deep or roots <= certified.programs.keys():
             marked[name] = replace(task, is_deep=is_deep)
-    return marked
+    return replace(certified, lineage=marked)
 
 
-def hash_program(data: bytes) -> bytes:
-    """Return the root of a program's canonical bytes, without the cost of checking it."""
-    return hash_tagged(b"solvent:program", data)
-
-
-def list_programs(spec: tasks.TaskSpec) -> list[bytes]:
-    """Return the roots of the programs that a spec names."""
-    return [root for root in (spec.program, spec.init_program) if root]
+def list_global_steps(spec: tasks.TaskSpec) -> range:
+    """Return the numbers of a task's steps, by which its order and its scalars are read."""
+    return range(spec.first_step, spec.first_step + spec.steps)
 
 
 def list_bases(spec: tasks.TaskSpec, origins: Iterable[proofs.Origin]) -> list[tuple[bytes, bytes]]:

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from solvent.certificates.evidence import Archived
-from solvent.certificates.records import hash_program
+from solvent.certificates.plans import hash_entry
 from solvent.machine.directories import data_path
 from solvent.runtime.codec import decode
 from solvent.runtime.errors import CodecError
@@ -34,7 +34,7 @@ def locate_settlement(record: bytes) -> Path:
 
 
 def locate_program(root: bytes) -> Path:
-    """Return the file of the program with this root."""
+    """Return the file of the program or step plan with this root."""
     return evidence_folder() / "programs" / root.hex()
 
 
@@ -54,13 +54,13 @@ def read_saved_settlement(record: bytes) -> Archived | None:
 
 
 def read_saved_program(root: bytes) -> bytes | None:
-    """Return the program with this root, if it was saved. It warns of a damaged file."""
+    """Return the program or step plan with this root, if it was saved. It warns of a damaged file."""
     path = locate_program(root)
     try:
         program = path.read_bytes()
     except OSError:
         return None
-    if hash_program(program) == root:
+    if hash_entry(program) == root:
         return program
     warn_user(DAMAGED.format(path=path))
     return None

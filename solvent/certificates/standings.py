@@ -37,11 +37,8 @@ def continues_training(certified: Certified, task: SettledTask) -> bool:
 
 
 def resumes_origin(certified: Certified, task: SettledTask) -> bool:
-    """Return whether a task uploads the final state of its first origin, and has that task's program."""
-    if not task.origins:
-        return False
-    before = certified.lineage[task.origins[0].base]
-    return before.spec.program == task.spec.program and before.task.final_root == task.spec.start
+    """Return whether a task uploads the final state of its first origin, and runs the programs that come next."""
+    return task.id in certified.resumptions
 
 
 def is_fine_tuned(certified: Certified) -> bool:

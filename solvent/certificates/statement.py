@@ -43,8 +43,12 @@ SKIP_PREDICATE_TYPE = "urn:solvent:training-certificate:v3"
 """The layout of v2, with evidence that skips validator sets."""
 DEEP_PREDICATE_TYPE = "urn:solvent:training-certificate:v4"
 """That of v3, with a deep program. A pool may have ``upper_bound``."""
+PLAN_PREDICATE_TYPE = "urn:solvent:training-certificate:v5"
+"""That of v4, with a step plan. A task that has one lists its ``step_programs``."""
 LOCAL_PREDICATE_TYPE = "urn:solvent:local-training:v1"
 """Tasks that ran without a chain. The evidence is a `LocalEvidence`, and proves nothing without a replay."""
+LOCAL_PLAN_PREDICATE_TYPE = "urn:solvent:local-training:v2"
+"""The same, with a step plan."""
 MAX_BYTES = 24 * 2**20
 """The largest certificate that is read."""
 WIDE_FIELDS = ("seed", "price_limit")
@@ -78,7 +82,9 @@ def encode_statement(digests: Mapping[str, str], certified: Certified, evidence:
 def _choose_type(certified: Certified) -> str:
     """Return the lowest type that can state a certificate. It tells other tools which parts they must understand."""
     if certified.chain is None:
-        return LOCAL_PREDICATE_TYPE
+        return LOCAL_PLAN_PREDICATE_TYPE if certified.plans else LOCAL_PREDICATE_TYPE
+    if certified.plans:
+        return PLAN_PREDICATE_TYPE
     if certified.has_deep_program:
         return DEEP_PREDICATE_TYPE
     if certified.chain.has_skips:
@@ -93,11 +99,11 @@ def parse_statement(text: bytes) -> Statement:
     plain, encoded = _split_evidence(text)
     document = parse_object(plain, CERTIFICATE_FILE)
     require(document.get("_type") == STATEMENT_TYPE, f"{CERTIFICATE_FILE} is not an in-toto Statement of version 1")
-    known_types = (PREDICATE_TYPE, POOL_PREDICATE_TYPE, SKIP_PREDICATE_TYPE, DEEP_PREDICATE_TYPE)
-    is_local = document.get("predicateType") == LOCAL_PREDICATE_TYPE
+    known_types = (PREDICATE_TYPE, POOL_PREDICATE_TYPE, SKIP_PREDICATE_TYPE, DEEP_PREDICATE_TYPE, PLAN_PREDICATE_TYPE)
+    is_local = document.get("predicateType") in (LOCAL_PREDICATE_TYPE, LOCAL_PLAN_PREDICATE_TYPE)
     if not is_local and document.get("predicateType") not in known_types:
         raise NotChecked(
-            f"{CERTIFICATE_FILE} is not of type {PREDICATE_TYPE} to v4; a later release of Solvent may read it"
+            f"{CERTIFICATE_FILE} is not of type {PREDICATE_TYPE} to v5; a later release of Solvent may read it"
         )
     require(
         document.keys() == STATEMENT_KEYS,
@@ -168,16 +174,22 @@ def _build_subjects(digests: Mapping[str, str]) -> list[dict[str, Any]]:
 def build_claims(certified: Certified) -> dict[str, Any]:
     """Return what the evidence proves, as JSON. ``tasks`` starts with the certified task; its ancestors follow."""
     chain = certified.chain
+    lineage = certified.lineage.values()
     if chain is None:
-        return {"tasks": [*map(_describe_local_task, certified.lineage.values())]}
+        return {"tasks": [_describe_local_task(task) | _describe_plan(certified, task) for task in lineage]}
     block = {"number": chain.number, "hash": show_hash(chain.block), "time": chain.time}
     return {
         "chain": {"id": chain.id, "genesis": show_hash(chain.genesis), "block": block},
         "tasks": [
-            {**_describe_task(settled), "lacks": certified.list_lacking(settled)}
-            for settled in certified.lineage.values()
+            {**_describe_task(settled), **_describe_plan(certified, settled), "lacks": certified.list_lacking(settled)}
+            for settled in lineage
         ],
     }
+
+
+def _describe_plan(certified: Certified, task: SettledTask) -> dict[str, Any]:
+    plan = certified.plans.get(task.spec.program)
+    return {} if plan is None else {"step_programs": _render(plan.programs)}
 
 
 def _describe_local_task(task: SettledTask) -> dict[str, Any]:

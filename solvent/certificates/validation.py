@@ -15,7 +15,7 @@ from graphlib import CycleError, TopologicalSorter
 from hashlib import sha256
 
 from solvent.certificates.evidence import MAX_QUOTED, AnyEvidence, InvalidCertificate, NotChecked, require, show_hash
-from solvent.certificates.records import Certified, SettledTask, list_bases, list_programs, verify_evidence
+from solvent.certificates.records import Certified, SettledTask, list_bases, verify_evidence
 from solvent.runtime import codec
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.errors import CodecError, InvalidBlock, ProgramError, SolventError
@@ -38,6 +38,7 @@ from solvent.runtime.vm.check import (
     decode_program,
 )
 from solvent.runtime.vm.operators import OPERATORS
+from solvent.runtime.vm.plan import hash_interface
 from solvent.runtime.vm.program import (
     INPUT_KINDS,
     MAX_EXACT_INPUTS,
@@ -71,7 +72,14 @@ class ProgramBudget:
     """
 
     def __init__(self) -> None:
+        self._programs = 1
         self._nanoseconds = tasks.check_weight(MAX_PROGRAM_BYTES, MAX_NODES)
+
+    def admit_plan(self, programs: int) -> None:
+        """Let it suffice for so many programs, as a plan has. Only a folder's longest plan counts."""
+        further = max(programs - self._programs, 0)
+        self._programs += further
+        self._nanoseconds += further * tasks.check_weight(MAX_PROGRAM_BYTES, MAX_NODES)
 
     def check(self, data: bytes) -> CheckedProgram | None:
         """Check a program; return None if that could take longer than the time left."""
@@ -99,11 +107,16 @@ def verify_tasks(evidence: AnyEvidence, budget: ProgramBudget | None = None) -> 
     for task in lineage:
         with _naming(task):
             _validate_spec(task, market)
+            has_plan = task.spec.program in certified.plans
+            require(task.spec.mode == tasks.EXACT or not has_plan, "several step programs need exact mode")
             _validate_settlement(task)
             _validate_origins(task)
             require(tasks.compute_task_id(task.spec) == task.id, "its id is not the hash of its spec")
     _validate_order(certified.lineage)
-    validate_programs(certified, lineage, budget or ProgramBudget())
+    budget = budget or ProgramBudget()
+    for plan in certified.plans.values():
+        budget.admit_plan(len(plan.programs))
+    validate_programs(certified, lineage, budget)
     return certified
 
 
@@ -122,16 +135,19 @@ def validate_programs(
     """
     users: dict[bytes, list[SettledTask]] = {}
     for task in lineage:
-        for root in list_programs(task.spec):
+        for root in certified.list_programs(task.spec):
             if root in certified.programs:
                 users.setdefault(root, []).append(task)
     check = budget.check if budget else check_untrusted
     layouts: dict[bytes, bytes] = {}
+    interfaces: dict[bytes, bytes] = {}
     for done, (root, sharing) in enumerate(users.items(), 1):
         with _naming(sharing[0]):
             program = check(certified.programs[root])
         if program is not None:
-            _validate_training(program, [task for task in sharing if task.spec.program == root])
+            training = [task for task in sharing if root in certified.get_plan(task.spec).programs]
+            _validate_training(program, training)
+            _validate_interface(program, [task for task in training if task.spec.program != root], interfaces)
             _validate_init(program, [task for task in sharing if task.spec.init_program == root])
             _validate_layout(program, sharing, layouts)
         on_checked(done)
@@ -139,12 +155,24 @@ def validate_programs(
 
 def _validate_training(program: CheckedProgram, users: Sequence[SettledTask]) -> None:
     for task in users:
+        spec = codec.replace(task.spec, program=program.root)  # each program of a plan must fit it as if it were alone
         with _naming(task):
             if task is users[0]:
-                tasks.validate_programs(task.spec, program, None)
+                tasks.validate_programs(spec, program, None)
             else:  # of that function's checks, only this one depends on the spec
-                job = tasks.segment_job(task.spec, (bytes(HASH_BYTES),) * 2, 1)
-                check_job(program, codec.replace(job, steps=task.spec.steps))
+                job = tasks.segment_job(spec, (bytes(HASH_BYTES),) * 2, 1)
+                check_job(program, codec.replace(job, steps=spec.steps))
+
+
+def _validate_interface(program: CheckedProgram, users: Sequence[SettledTask], interfaces: dict[bytes, bytes]) -> None:
+    """The programs of a plan must share their interface. ``interfaces`` keeps the first one's hash for each plan."""
+    if not users:
+        return
+    interface = hash_interface(program)
+    for task in users:
+        with _naming(task):
+            is_same = interfaces.setdefault(task.spec.program, interface) == interface
+            require(is_same, "its step programs differ in their inputs, state, metrics or unchanged tensors")
 
 
 def _validate_init(program: CheckedProgram, users: Sequence[SettledTask]) -> None:
@@ -157,7 +185,7 @@ def _validate_init(program: CheckedProgram, users: Sequence[SettledTask]) -> Non
 
 
 def _validate_layout(program: CheckedProgram, users: Sequence[SettledTask], layouts: dict[bytes, bytes]) -> None:
-    """Both programs of a task must leave the same tensors. ``layouts`` keeps the first one's hash for each task."""
+    """All programs of a task must leave the same tensors. ``layouts`` keeps the first one's hash for each task."""
     layout = sha256(codec.encode([(name, *tensor) for name, _, tensor in program.state])).digest()
     for task in users:
         with _naming(task):

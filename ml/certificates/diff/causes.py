@@ -45,7 +45,7 @@ def compare_trainings(a: Training, b: Training) -> Report:
 
 def _compare_seeds(report: Report, a: Training, b: Training) -> None:
     has_other_order = a.spec.data.order_seed != b.spec.data.order_seed
-    is_read = any(_may_draw(one.program) or (one.spec.init_program and _may_draw(one.init)) for one in (a, b))
+    is_read = any(_steps_may_draw(one) or (one.spec.init_program and _may_draw(one.init)) for one in (a, b))
     if a.spec.seed != b.spec.seed:
         seeds = show_both(a.spec.seed, b.spec.seed)
         if is_read or has_other_order:
@@ -58,6 +58,10 @@ def _compare_seeds(report: Report, a: Training, b: Training) -> None:
             ", which Solvent derives from the seed and the uploaded weights" if a.spec.start != b.spec.start else ""
         )
         report.add_cause("order", f"the rows are taken in another order{reason}")
+
+
+def _steps_may_draw(training: Training) -> bool:
+    return any(map(_may_draw, training.programs.values()))
 
 
 def _may_draw(program: CheckedProgram | None) -> bool:
@@ -98,7 +102,7 @@ def _compare_parts(report: Report, a: Training, b: Training) -> None:
     aspects: list[tuple[str, Callable[[Part], object]]] = [
         ("takes the rows in another order", lambda part: part.task.spec.data.order_seed)
     ]
-    if _may_draw(a.program) or _may_draw(b.program):
+    if _steps_may_draw(a) or _steps_may_draw(b):
         aspects.append(("has other random numbers for dropout", describe_draws))
     for effect, describe in aspects:
         changes_a, changes_b = list_changes(a, describe), list_changes(b, describe)

@@ -3,51 +3,124 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from solvent.certificates.evidence import count, quote
+from solvent.certificates.plans import find_other_step
 from solvent.certificates.weights import MODEL_PREFIX
 from solvent.ml.certificates.diff.report import Report, name_lacking, show_both, show_names, show_scope
 from solvent.ml.certificates.diff.samples import is_packed
 from solvent.ml.certificates.diff.settings import BETA1, BETA2, CLIPPING, DEFAULTS, MOMENTUM, WEIGHT_DECAY, Settings
 from solvent.ml.certificates.diff.trainings import Training
+from solvent.runtime.codec import replace
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.job import DataSource
 
 SUBJECTS = {BETA1: "betas", BETA2: "betas"}
+
+
+class _Step(NamedTuple):
+    """A step program, and its ``number`` in its training's plan."""
+
+    number: int
+    program: CheckedProgram
+    settings: Settings
 
 
 def compare_programs(report: Report, a: Training, b: Training) -> None:
     """Report the settings in which the programs differ, and the programs themselves unless those explain it."""
     if a.spec.program == b.spec.program:
         return
-    if a.program is None or b.program is None or a.settings is None or b.settings is None:
-        lack = name_lacking(a.program, b.program)
+    if None in a.programs.values() or None in b.programs.values():
+        lack = name_lacking(*(None if None in one.programs.values() else one for one in (a, b)))
         report.add_cause("program", f"the programs of a step differ: {lack} a readable one")
         return
-    earlier = len(report.causes)
-    _compare_optimizers(report, a.settings, b.settings)
-    for setting in sorted(a.settings.values.keys() | b.settings.values.keys()):
-        _compare_values(report, setting, a.settings.values[setting], b.settings.values[setting])
-    # The length of packed rows depends on the batch size, and on which sequences meet in a step.
-    is_repacked = is_packed(a.spec.data) and is_packed(b.spec.data) and a.spec.data.fields != b.spec.data.fields
-    is_reshaped = is_repacked or a.spec.data.batch_size != b.spec.data.batch_size
+    roots_a, roots_b = a.plan.programs, b.plan.programs
+    is_reshaped = _is_reshaped(a.spec.data, b.spec.data)
+    pairs: dict[bytes, bytes] = {}
+    if roots_a[0] not in roots_b and roots_b[0] not in roots_a:
+        pairs[roots_a[0]] = roots_b[0]
+        _compare_first(report, _read_step(a, roots_a[0]), _read_step(b, roots_b[0]), is_reshaped)
     if is_reshaped:
-        is_explained = _has_same_loss(a.settings, b.settings, False) and _list_model(a.program) == _list_model(
-            b.program
-        )
+        if len(roots_a) > 1 or len(roots_b) > 1:
+            report.uncompared.append("The further step programs and their order, since the batches have other shapes.")
+        return
+    # Each further program that only one has is compared with the next such one of the other.
+    own_a = [root for root in roots_a if root not in roots_b and root not in pairs]
+    own_b = [root for root in roots_b if root not in roots_a and root not in pairs.values()]
+    for root_a, root_b in zip(own_a, own_b, strict=False):
+        pairs[root_a] = root_b
+        _compare_further(report, _read_step(a, root_a), _read_step(b, root_b))
+    _compare_orders(report, a, b, pairs)
+
+
+def _compare_orders(report: Report, a: Training, b: Training, pairs: Mapping[bytes, bytes]) -> None:
+    """Report another number of programs, and the first step whose programs do not correspond.
+
+    :param pairs: For programs that only A has, those in their places in B.
+    """
+    if len(a.programs) != len(b.programs):
+        report.add_cause("programs", show_both(count(len(a.programs), "step program"), len(b.programs)))
+    shared = range(max(a.steps.start, b.steps.start), min(a.steps.stop, b.steps.stop))
+    renamed = replace(a.plan, programs=tuple(pairs.get(root, root) for root in a.plan.programs))
+    step = find_other_step(renamed, shared, b.plan, shared.start) if shared else None
+    if step is not None:
+        text = f"the order of the step programs differs, first in {a.step_name} {step + 1:,}"
+        report.add_cause("programs", text, step=step + 1)
+
+
+def _read_step(training: Training, root: bytes) -> _Step:
+    program, settings = training.programs[root], training.read_settings(root)
+    assert program is not None
+    assert settings is not None
+    return _Step(training.plan.programs.index(root), program, settings)
+
+
+def _is_reshaped(a: DataSource, b: DataSource) -> bool:
+    # The length of packed rows depends on the batch size, and on which sequences meet in a step.
+    is_repacked = is_packed(a) and is_packed(b) and a.fields != b.fields
+    return is_repacked or a.batch_size != b.batch_size
+
+
+def _compare_settings(report: Report, a: Settings, b: Settings) -> bool:
+    """Report the settings that differ. Return whether they explain why two programs for one shape do."""
+    earlier = len(report.causes)
+    _compare_optimizers(report, a, b)
+    for setting in sorted(a.values.keys() | b.values.keys()):
+        _compare_values(report, setting, a.values[setting], b.values[setting])
+    # `compare_schedules` reports why an update reads other step scalars.
+    has_cause = len(report.causes) > earlier or a.columns != b.columns
+    return has_cause and _has_same_loss(a, b, True)
+
+
+def _compare_first(report: Report, a: _Step, b: _Step, is_reshaped: bool) -> None:
+    is_explained = _compare_settings(report, a.settings, b.settings)
+    has_same_model = _list_model(a.program) == _list_model(b.program)
+    if is_reshaped:
+        is_explained = has_same_model and _has_same_loss(a.settings, b.settings, False)
         if is_explained:
             report.uncompared.append("The numbers in the model and the loss, since the shape of a batch changes some.")
-    else:
-        # `compare_schedules` reports why an update reads other step scalars.
-        has_cause = len(report.causes) > earlier or a.settings.columns != b.settings.columns
-        is_explained = has_cause and _has_same_loss(a.settings, b.settings, True)
     if not is_explained:
         is_of_update = not is_reshaped and _has_same_loss(a.settings, b.settings, True)
         cause = "an option such as the optimizer's differs" if is_of_update else "the model or the loss differs"
         # With another shape of a batch, the first difference between the programs is only that.
-        if not is_reshaped or _list_model(a.program) != _list_model(b.program):
+        if not is_reshaped or not has_same_model:
             cause += f"; in the programs of a step, {_describe_programs(a.program, b.program)}"
         report.add_cause("program", cause)
+
+
+def _compare_further(report: Report, a: _Step, b: _Step) -> None:
+    """Report what two further programs add to the differences. They may be for batches of different shapes."""
+    found = Report()
+    is_explained = _compare_settings(found, a.settings, b.settings)
+    names = f"A's step program {a.number} and B's {b.number}"
+    for cause in found.causes:
+        if cause not in report.causes:
+            report.add_cause(cause.subject, f"{cause.text}; that is in {names}", **cause.where)
+    if not is_explained and all(cause.subject != "program" for cause in report.causes):
+        detail = _describe_programs(a.program, b.program)
+        report.add_cause("programs", f"{names} differ, in the shape of their batches or otherwise: {detail}")
 
 
 def _has_same_loss(a: Settings, b: Settings, has_numbers: bool) -> bool:

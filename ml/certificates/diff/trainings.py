@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from graphlib import TopologicalSorter
 from typing import NamedTuple
@@ -27,6 +27,7 @@ from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.plan import StepPlan
 
 
 class Part(NamedTuple):
@@ -52,6 +53,7 @@ class Training:
 
     verified: Verified
     parts: list[Part]
+    _settings: dict[bytes, Settings | None] = field(default_factory=dict, init=False)
 
     @property
     def spec(self) -> TaskSpec:
@@ -78,15 +80,27 @@ class Training:
         """The later parts that have rows and a schedule of their own, which should be cut out of the first's."""
         return [part for part in self.parts[1:] if part.task.origins]
 
+    @property
+    def plan(self) -> StepPlan:
+        """The roots of its step programs, and which of them each step of the schedule runs."""
+        return self.verified.certified.get_plan(self.spec)
+
     @cached_property
-    def program(self) -> CheckedProgram | None:
-        """The program of one step."""
-        return self._check(self.spec.program)
+    def programs(self) -> dict[bytes, CheckedProgram | None]:
+        """Its step programs, by root."""
+        return {root: self._check(root) for root in self.plan.programs}
 
     @cached_property
     def settings(self) -> Settings | None:
-        """What that program shows of its user's choices."""
-        return None if self.program is None else Settings(self.program)
+        """What its first program shows of its user's choices."""
+        return self.read_settings(self.plan.programs[0])
+
+    def read_settings(self, root: bytes) -> Settings | None:
+        """Return what one of its step programs shows of its user's choices."""
+        if root not in self._settings:
+            program = self.programs[root]
+            self._settings[root] = None if program is None else Settings(program)
+        return self._settings[root]
 
     @cached_property
     def init(self) -> CheckedProgram | None:

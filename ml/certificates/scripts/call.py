@@ -33,6 +33,7 @@ from solvent.ml.capture.validate.mode_switches import with_training_weights
 from solvent.ml.progress import stage
 from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.program_limit import get_program_limit, limiting_programs
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.weights.start_weights import describe_weights
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -45,13 +46,14 @@ def get_model(arguments: TrainArguments) -> nn.Module:
 
 
 class ScriptCall:
-    """A call whose batches are recorded.
+    """A call whose batches are recorded, under the `ProgramLimit` of the block that makes it.
 
     :param is_trained: whether an earlier call has trained its model.
     :param follows_stream: whether the publisher's release shuffled from where the script had left the generator.
     """
 
     def __init__(self, arguments: TrainArguments, is_trained: bool, follows_stream: bool) -> None:
+        self._limit = get_program_limit()
         self.arguments = arguments
         self.model = get_model(arguments)
         loop = arguments.loop
@@ -111,6 +113,7 @@ class ScriptCall:
         config = replace(config, initial=initial or None, compare=config.compare and not carried)
         with (
             stage("compiling"),
+            limiting_programs(self._limit),
             keeping_epoch(self._prepared_loader),
             using_optimizer_state(carried),
             without_state(self._optimizer),

@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 from weakref import WeakSet
@@ -21,12 +22,14 @@ from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.standings import has_training
 from solvent.connection.interception import TrainArguments
 from solvent.formats.half_precision import find_halves
+from solvent.formats.step_programs import check_steps
 from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.certificates.differences import SCRIPT, Comparison, find_environment
 from solvent.ml.certificates.folder_tensors import map_model
 from solvent.ml.certificates.inputs import compare_training, object_to_seed, read_base
 from solvent.ml.certificates.parts import cut_inputs_of, keeps_seeds, list_parts, list_steps
 from solvent.ml.certificates.program_comparison import depends_on_seed
+from solvent.ml.certificates.program_limits import compile_limited, infer_limit
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.certificates.scripts.call import ScriptCall, get_model
 from solvent.ml.certificates.start_comparison import as_submitted, drew_by_default, has_reinitialized
@@ -44,6 +47,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import segment_count, segment_job
 from solvent.runtime.vm.gas import step_time
+from solvent.runtime.vm.plan import count_runs
 
 UNASKED_OPERATIONS = 60 * OPERATIONS_PER_SECOND
 """The most work for a script's earlier calls without ``--replay all``: about a minute on one core."""
@@ -96,14 +100,18 @@ def list_trainings(certified: Certified) -> list[list[SettledTask]]:
 
 
 def _count_operations(bundle: Bundle) -> int:
-    return step_time(check_bytes(bundle.record.train)) * bundle.record.steps
+    steps = bundle.programs
+    return sum(
+        step_time(program) * count_runs(steps.order, index, 0, bundle.record.steps)
+        for index, program in enumerate(steps.programs)
+    )
 
 
 def _has_seed(call: ScriptCall, bundle: Bundle, parts: Sequence[SettledTask]) -> bool:
     """Return whether a training draws what a call's own would. Otherwise it may be the best of many seeds."""
     if not depends_on_seed(bundle):
         return True
-    if not keeps_seeds(parts, has_dropout=uses_randomness(check_bytes(bundle.record.train))):
+    if not keeps_seeds(parts, has_dropout=any(map(uses_randomness, bundle.programs.programs))):
         return False
     spec = parts[0].spec
     has_order = spec.data.order_seed == derive_order_seed(spec.scalar_names, spec.seed, spec.start)
@@ -141,17 +149,18 @@ class TrainingMatcher:
         model = get_model(arguments)
         earlier = self._result if self._result and self._result.weights == digest_weights(model) else None
         is_trained = earlier is not None or model in self._trained
-        call = ScriptCall(arguments, is_trained, follows_stream=not self._drew_by_default)
+        if self._trains_once or not self._trainings:
+            parts = list_parts(self._verified.certified)
+        else:
+            parts = self._trainings[earlier.attempt.calls if earlier else 0]
+        record_call = partial(ScriptCall, arguments, is_trained, follows_stream=not self._drew_by_default)
+        call = compile_limited(infer_limit(self._verified, parts[0]), record_call)
         self._trained.add(model)
         folder = self._scratch / f"call-{len(self.bundles) + 1}"
         if self.final or not self._trainings:
             self.bundles.append(call.compile(folder, False, self._drew_by_default))
             return self._train_uncertified(call, self.bundles[-1])
 
-        if self._trains_once:
-            parts = list_parts(self._verified.certified)
-        else:
-            parts = self._trainings[earlier.attempt.calls if earlier else 0]
         if parts[0].origins:
             raise CannotContinue("the folder's training ran in shards, so pass its task file")
         inherits = bool(parts[0].spec.base)
@@ -196,7 +205,8 @@ class TrainingMatcher:
     def _compare(self, call: ScriptCall, parts: Sequence[SettledTask], earlier: _Result | None) -> Attempt:
         spec = parts[0].spec
         bundle = self.bundles[-1]
-        if program := self._verified.certified.programs.get(spec.program):
+        certified = self._verified.certified
+        if program := certified.programs.get(certified.get_plan(spec).programs[0]):
             bundle = bundle.with_halves(find_halves(state_layout(check_bytes(program))))
         comparison = Comparison(bundle.with_program(spec.program), SCRIPT)
         may_stop = call.arguments.loop is not None and call.arguments.loop.has_early_stopping()
@@ -232,18 +242,20 @@ class TrainingMatcher:
     def _replay(self, comparison: Comparison, parts: Sequence[SettledTask]) -> Tensors:
         """Return the final state of a training that agrees with a call."""
         self._spend(comparison.bundle)
+        certified = self._verified.certified
         state = comparison.start
         assert state is not None
         assert comparison.samples is not None
         whole = replace(read_inputs(comparison.bundle), fields=comparison.samples)
         for part, steps in zip(parts, list_steps(parts), strict=True):
             inputs = cut_inputs_of(part.spec, parts[0].spec, whole, steps) if part.origins else whole
+            train = certified.pack_steps(part.spec)
             for segment in part.segments:
                 job = segment_job(part.spec, [b""] * segment_count(part.spec), segment)
-                program = self._verified.certified.programs.get(job.program)
-                if program is None or inputs is None:
+                programs = train if segment else certified.programs.get(job.program)
+                if programs is None or inputs is None:
                     raise CannotContinue(f"the certificate lacks the programs of task {show_hash(part.id)}")
-                state = replay(StepRunner(check_bytes(program), job, inputs, self._options.threads), job, state)
+                state = replay(StepRunner(check_steps(programs), job, inputs, self._options.threads), job, state)
         if compute_state_root(state) != parts[-1].task.final_root:
             raise CannotContinue(f"an exact replay does not give the result of task {show_hash(parts[-1].id)}")
         return state

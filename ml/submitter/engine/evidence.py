@@ -9,7 +9,7 @@ import json
 from pathlib import Path
 
 from solvent.certificates.evidence import Archived
-from solvent.certificates.records import hash_program, list_programs
+from solvent.certificates.plans import decode_plan, encodes_plan, hash_entry, read_entry
 from solvent.certificates.saved_evidence import evidence_folder, locate_program, locate_settlement
 from solvent.client import Client
 from solvent.errors import RpcFailed
@@ -27,12 +27,21 @@ def save_evidence(client: Client, task_id: bytes, spec: tasks.TaskSpec) -> None:
     proof = client.read(proofs.PROOFS, task_id)
     if settlement is not None and proof is not None:
         write_atomically(locate_settlement(hash_record(settlement)), encode(Archived(settlement, proof)))
-    for root in list_programs(spec):
-        if locate_program(root).exists():  # the parts of a run share their programs
-            continue
-        program = client.read(tasks.PROGRAMS, root)
-        if program is not None:
-            write_atomically(locate_program(hash_program(program)), program)
+    for root in filter(None, (spec.program, spec.init_program)):
+        _save_program(client, root)
+
+
+def _save_program(client: Client, root: bytes) -> None:
+    """Save a program, or a step plan with its programs."""
+    if locate_program(root).exists():  # the parts of a run share their programs
+        return
+    entry = read_entry(client.read, root)
+    if entry is None or hash_entry(entry) != root:
+        return
+    if encodes_plan(entry):  # first, so that a plan's file shows that they are saved
+        for program in decode_plan(entry).programs:
+            _save_program(client, program)
+    write_atomically(locate_program(root), entry)
 
 
 def save_losses(client: Client, task_id: bytes, spec: tasks.TaskSpec) -> None:

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from solvent.certificates.evidence import AnyEvidence
+from solvent.certificates.plans import encodes_plan
 from solvent.certificates.scores import STATEMENT_PATH, name_results, name_texts
 from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, MAX_BYTES, SCALARS_FILE, parse_statement
 from solvent.certificates.verifying import hash_file
@@ -56,7 +57,8 @@ class EarlierResult:
                 statement = parse_statement(path.read_bytes())
                 digests = dict[str, str]()
                 for program in reversed(statement.evidence.programs):  # the nearest task's format counts
-                    digests |= (read_format(program) or PLAIN).companions
+                    if not encodes_plan(program):
+                        digests |= (read_format(program) or PLAIN).companions
                 return cls(digests | statement.digests, statement.evidence)
         return cls({}, None)
 

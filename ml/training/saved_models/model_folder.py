@@ -16,7 +16,7 @@ from solvent.certificates.claims import CONFIGURATION
 from solvent.certificates.collecting import collect_evidence
 from solvent.certificates.evidence import AnyEvidence, Evidence
 from solvent.certificates.findings import OUTDATED_FORMAT, describe_training
-from solvent.certificates.records import Certified, hash_program, verify_evidence
+from solvent.certificates.records import Certified, verify_evidence
 from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, SCALARS_FILE, encode_statement
 from solvent.certificates.steps import find_ends
 from solvent.certificates.verifying import hash_file
@@ -281,8 +281,8 @@ def _gather_uncovered(certified: Certified, model_format: ModelFormat, bundle: B
 def _is_bundle_of(certified: Certified, bundle: Bundle, state: Tensors) -> bool:
     """Return whether a bundle has the program, the data and the schedule that the certified task ran."""
     spec = certified.last.spec
-    record = bundle.matching(state).with_program(spec.program).record
-    own = (hash_program(record.train), record.data_root, tensor_root(bundle.scalars))
+    form = bundle.matching(state).with_program(spec.program)
+    own = (form.program_root, form.record.data_root, tensor_root(bundle.scalars))
     return own == (spec.program, spec.data.root, spec.scalars_root)
 
 
@@ -301,7 +301,7 @@ def _read_final_loss(client: Client, certified: Certified) -> float | None:
     """Return the loss that the solver reported for the task's last step; None if there is none, or it is pruned."""
     spec = certified.last.spec
     progress: tasks.Progress | None = client.read(tasks.PROGRESS, certified.last.id)
-    program = certified.programs.get(spec.program)
+    program = certified.programs.get(certified.get_plan(spec).programs[0])
     if progress is None or progress.step != spec.steps or program is None:
         return None
     if all(metric.name != "loss" for metric in decode_program(program).metrics):  # the solver reports another metric

@@ -9,7 +9,8 @@ from typing import Any
 
 from solvent.certificates import scores, statement
 from solvent.certificates.evidence import LocalEvidence, LocalTask
-from solvent.certificates.records import list_programs, verify_evidence
+from solvent.certificates.plans import split_programs
+from solvent.certificates.records import verify_evidence
 from solvent.certificates.weights import LENGTH_BYTES, METADATA
 from solvent.runtime.codec import encode, replace
 from tests.finetuning.claims import scripts
@@ -40,7 +41,9 @@ def strip_certificate(folder: Path, stripped: str) -> None:
 def rewrite_certificate(folder: Path) -> None:
     """State a folder's tasks as local ones, with the specs and checkpoints that its chain has settled."""
     path = folder / statement.CERTIFICATE_FILE
-    path.write_text(json.dumps(_make_local(path, statement.LOCAL_PREDICATE_TYPE)))
+    has_plan = json.loads(path.read_bytes())["predicateType"] == statement.PLAN_PREDICATE_TYPE
+    local_type = statement.LOCAL_PLAN_PREDICATE_TYPE if has_plan else statement.LOCAL_PREDICATE_TYPE
+    path.write_text(json.dumps(_make_local(path, local_type)))
     weights = scripts.find_weights(folder)
     content = weights.read_bytes()
     end = LENGTH_BYTES + int.from_bytes(content[:LENGTH_BYTES], "little")
@@ -69,10 +72,10 @@ def _make_local(path: Path, predicate_type: str) -> dict[str, Any]:
     lineage = [certified.last]
     while lineage[-1].spec.base:
         lineage.append(certified.lineage[lineage[-1].spec.base])
-    roots = dict.fromkeys(root for task in lineage for root in list_programs(task.spec))
+    programs = [(certified.pack_steps(task.spec), certified.programs.get(task.spec.init_program)) for task in lineage]
     evidence = LocalEvidence(
         tuple(LocalTask(task.spec, task.checkpoints, task.is_private) for task in lineage),
-        tuple(certified.programs[root] for root in roots),
+        split_programs(program for both in programs for program in both),
     )
     document: dict[str, Any] = json.loads(path.read_bytes())
     del document["predicate"]["chain"]

@@ -25,7 +25,7 @@ import msgspec
 from click.testing import CliRunner
 
 from solvent.certificates.evidence import LocalEvidence, LocalTask
-from solvent.certificates.records import hash_program
+from solvent.certificates.plans import hash_program
 from solvent.certificates.scores import STATEMENT_PATH
 from solvent.certificates.statement import CERTIFICATE_FILE
 from solvent.certificates.weights import METADATA, STATE_KEY

@@ -9,7 +9,7 @@ from pathlib import Path
 from unittest import mock
 
 from solvent.bench.market.harness.tasks import START, TRAINING, WIDTH
-from solvent.certificates.records import hash_program
+from solvent.certificates.plans import hash_program
 from solvent.formats.model_format import MAX_JSON, MAX_VALUES, PLAIN, ModelFormat, with_format
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root

@@ -19,10 +19,12 @@ from msgspec.structs import asdict
 
 from solvent.certificates import scores
 from solvent.certificates.evidence import Evidence
+from solvent.certificates.plans import decode_plan, encodes_plan, hash_entry
 from solvent.certificates.records import TASK_MAPS, list_bases, verify_evidence
 from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, build_claims, split_statement
 from solvent.certificates.verifying import verify_unanchored
 from solvent.certificates.weights import LENGTH_BYTES, MAPPED_FIELD, METADATA, STATE_KEY, Leaf
+from solvent.formats.step_programs import check_steps
 from solvent.ml.certificates.start_tensors import HashedState
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.hashing import compute_state_root
@@ -35,7 +37,6 @@ from solvent.runtime.commitments import state_tree
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES, SETTLEMENTS, hash_record
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import first_segment, segment_count, segment_job
 from solvent.runtime.vm.job import Field
 from tests.solvent.certificates.chains import rewrite_digests, sign_entries
@@ -204,7 +205,9 @@ class Statement:
         with suppress(SolventError):
             lineage = verify_evidence(replace(self.evidence, programs=())).lineage.values()
             named = {root for task in lineage for root in (task.spec.program, task.spec.init_program)}
-            kept = tuple(program for program in self.evidence.programs if check_bytes(program).root in named)
+            plans = [entry for entry in self.evidence.programs if encodes_plan(entry) and hash_entry(entry) in named]
+            named |= {root for plan in plans for root in decode_plan(plan).programs}
+            kept = tuple(entry for entry in self.evidence.programs if hash_entry(entry) in named)
             self.evidence = replace(self.evidence, programs=kept)
 
     def write(self) -> None:
@@ -337,7 +340,7 @@ class Publisher:
             state = {compute_state_root(start): start for start in ([*ends, merged] if ends else starts)}[spec.start]
             for segment in range(first_segment(spec), segment_count(spec)):
                 job = segment_job(spec, [b""] * segment, segment)
-                program = check_bytes(certified.programs[job.program])
+                program = check_steps((segment and certified.pack_steps(spec)) or certified.programs[job.program])
                 state = replay(StepRunner(program, job, inputs[spec.scalars_root + spec.data.root]), job, state)
             return state
 

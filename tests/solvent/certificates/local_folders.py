@@ -44,12 +44,19 @@ class LocalRun(NamedTuple):
 
 
 def run_local(
-    folder: Path, start: Tensors | None = None, after: LocalRun | None = None, is_private: bool = False
+    folder: Path,
+    start: Tensors | None = None,
+    after: LocalRun | None = None,
+    is_private: bool = False,
+    train: bytes = b"",
 ) -> LocalRun:
-    """Compile 8 steps into a folder, and run them from the seed, from ``start``, or ``after`` another run."""
+    """Compile 8 steps into a folder, and run them from the seed, from ``start``, or ``after`` another run.
+
+    :param train: Other step programs than the harness's one, in their stored form.
+    """
     tiny = build_task(PLAN, start or {})
     data = tiny.spec.data
-    programs = (encode(tiny.program.program), encode(tiny.init_program.program), b"")
+    programs = (train or encode(tiny.program.program), encode(tiny.init_program.program), b"")
     sizes = (1, data.root, data.sample_count, 0, data.fields, data.batch_size, tiny.spec.steps)
     record = BundleRecord(*programs, *sizes, tiny.spec.scalar_names, (ModelTensor("w", "w"),))
     save_bundle(folder, record, tiny.inputs.fields, {}, tiny.scalars_blob, start)
@@ -60,7 +67,7 @@ def run_local(
     states = [state] if after else []
     for segment in range(first_segment(spec), segment_count(spec)):
         job = segment_job(spec, [b""] * segment_count(spec), segment)
-        state = replay(StepRunner(tiny.program if segment else tiny.init_program, job, tiny.inputs), job, state)
+        state = replay(StepRunner(bundle.programs if segment else tiny.init_program, job, tiny.inputs), job, state)
         states.append(state)
     task = LocalTask(spec, tuple(map(compute_state_root, states)), is_private)
     return LocalRun([*(after.lineage if after else ()), LocalResult(task, bundle)], states)

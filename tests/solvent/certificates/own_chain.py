@@ -11,7 +11,8 @@ from typing import Any
 
 from solvent.certificates.evidence import Entries, Evidence, Finalized
 from solvent.certificates.finality import CHAIN_KEYS
-from solvent.certificates.records import TASK_MAPS, hash_program, verify_evidence
+from solvent.certificates.plans import decode_plan, encodes_plan, hash_entry
+from solvent.certificates.records import TASK_MAPS, verify_evidence
 from solvent.certificates.scores import name_results, name_statement
 from solvent.certificates.statement import CERTIFICATE_FILE, MODEL_FILE, build_claims, split_statement
 from solvent.node.keystore import development_signer
@@ -21,6 +22,7 @@ from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import system, timestamp
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import decode_program
+from solvent.runtime.vm.plan import StepPlan
 from solvent.runtime.vm.program import Program
 from tests.solvent.certificates.chains import rewrite_digests
 
@@ -50,7 +52,7 @@ class OwnChain:
         }
         self._roots: list[bytes] = []
         for data in evidence.programs:
-            self.add_program(decode_program(data))
+            self.add_program(decode_plan(data) if encodes_plan(data) else decode_program(data))
         for number, task_id in enumerate(self.ids):
             for stored in TASK_MAPS:
                 if value := self._values[stored.key(task_id)]:
@@ -60,9 +62,9 @@ class OwnChain:
         task = self.records[f"tasks {number}"]
         self.records[f"tasks {number}"] = replace(task, spec=replace(task.spec, **changes))
 
-    def add_program(self, program: Program) -> bytes:
-        """Add a program to the records, unless they have it, and return its root."""
-        root = hash_program(encode(program))
+    def add_program(self, program: Program | StepPlan) -> bytes:
+        """Add a program or a plan to the records, unless they have it, and return its root."""
+        root = hash_entry(encode(program))
         if root not in self._roots:
             self.records[f"program {len(self._roots)}"] = program
             self._roots.append(root)
@@ -74,9 +76,11 @@ class OwnChain:
 
     def publish(self) -> bytes:
         """Write the records into the folder, and return the chain's genesis hash."""
-        programs = tuple(encode(record) for name, record in self.records.items() if name.startswith("program "))
-        for old, new in zip(self._roots, programs, strict=True):
-            self._renamed[old] = hash_program(new)
+        records = [record for name, record in self.records.items() if name.startswith("program ")]
+        for old, record in zip(self._roots, records, strict=True):
+            self._renamed[old] = hash_entry(encode(record))
+        programs = tuple(self._encode(record) if isinstance(record, StepPlan) else encode(record) for record in records)
+        self._renamed |= zip(self._roots, map(hash_entry, programs), strict=True)
         for number, task_id in reversed(list(enumerate(self.ids))):
             self._renamed[task_id] = hash_tagged(b"solvent:task", self._encode(self.records[f"tasks {number}"].spec))
         parameters = {system.PARAMETERS.key: encode(self.records["founding parameters"])}

@@ -10,7 +10,7 @@ import pytest
 
 from solvent.bench.market.harness.tasks import START
 from solvent.certificates import InvalidCertificate
-from solvent.certificates.records import Certified, list_programs, verify_evidence
+from solvent.certificates.records import Certified, verify_evidence
 from solvent.ml.certificates.segments import TaskReplay, Work, measure_work
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
@@ -103,6 +103,6 @@ def test_an_ancestor_that_does_not_fit_its_programs_is_refused_as_on_chain(cause
         verify_accepting(chain.folder, chain.publish())
     certified = verify_evidence(read_evidence(chain.folder))
     _, ancestor = certified.lineage.values()
-    train, init = (check_encoded(certified.programs[root]) for root in list_programs(ancestor.spec))
+    train, init = (check_encoded(certified.programs[root]) for root in certified.list_programs(ancestor.spec))
     with pytest.raises(SolventError, match=cause):
         tasks.validate_programs(ancestor.spec, train, init)

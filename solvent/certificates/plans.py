@@ -1,0 +1,95 @@
+"""Step plans in a certificate: how its evidence lists them, and whether two tasks run the same programs.
+
+The evidence has each program once, and each plan as a further entry. The parts of a training have other orders, and
+would otherwise each repeat the programs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from solvent.certificates.evidence import InvalidCertificate
+from solvent.runtime.codec import decode, encode
+from solvent.runtime.errors import CodecError, ProgramError
+from solvent.runtime.pallets import tasks
+from solvent.runtime.trees import hash_tagged
+from solvent.runtime.vm.plan import StepPlan, unpack_steps, validate_plan
+
+_PREFIX = encode(StepPlan((), b"")).removesuffix(encode(()) + encode(b""))
+
+
+def hash_program(data: bytes) -> bytes:
+    """Return the root of one program's canonical bytes, without the cost of checking it."""
+    return hash_tagged(b"solvent:program", data)
+
+
+def encodes_plan(entry: bytes) -> bool:
+    """Return whether an entry of the evidence's ``programs`` is a plan."""
+    return entry.startswith(_PREFIX)
+
+
+def decode_plan(entry: bytes) -> StepPlan:
+    """Return the plan in an entry of the evidence. Raises `InvalidCertificate` unless it is well formed."""
+    try:
+        plan: StepPlan = decode(entry, StepPlan)
+        validate_plan(plan)
+    except (CodecError, ProgramError) as error:
+        raise InvalidCertificate(f"a step plan in the certificate is malformed: {error}") from None
+    return plan
+
+
+def hash_entry(entry: bytes) -> bytes:
+    """Return the root by which a spec or a plan names an entry of the evidence."""
+    return hash_tagged(b"solvent:plan", entry) if encodes_plan(entry) else hash_program(entry)
+
+
+def read_entry(read: Callable[..., Any], root: bytes) -> bytes | None:
+    """Return the program or the plan with this root, if the chain has it. ``read`` is as `Client.read`."""
+    program: bytes | None = read(tasks.PROGRAMS, root)
+    if program is not None:
+        return program
+    plan = read(tasks.PLANS, root)
+    return None if plan is None else encode(plan)
+
+
+def describe_steps(stored: bytes) -> StepPlan:
+    """Return the roots and the order of step programs in their stored form, even if there is only one."""
+    packed = unpack_steps(stored)
+    return StepPlan(tuple(map(hash_program, packed.programs)), packed.order)
+
+
+def split_programs(stored: Iterable[bytes]) -> tuple[bytes, ...]:
+    """Return the entries of the evidence for programs in their stored form. An empty one stands for none."""
+    return tuple(dict.fromkeys(entry for data in stored if data for entry in _split(data)))
+
+
+def _split(stored: bytes) -> Iterator[bytes]:
+    programs = unpack_steps(stored).programs
+    if len(programs) > 1:
+        yield encode(describe_steps(stored))
+    yield from programs
+
+
+def find_other_step(plan: StepPlan, steps: range, other: StepPlan, other_first: int) -> int | None:
+    """Return the first of these global ``steps`` that runs another program than ``other`` does; None if none does.
+
+    :param other_first: The step of ``other`` that corresponds to the first of them.
+    """
+    # Two periodic sequences that agree for the sum of their periods agree for ever (Fine and Wilf, 1965).
+    length = min(steps.stop - steps.start, len(plan.order) + len(other.order))
+    roots = [*plan.programs, *other.programs]
+    own = _unroll(plan, roots, steps.start, length)
+    others = _unroll(other, roots, other_first, length)
+    if own == others:
+        return None
+    differing_bits = (int.from_bytes(own) ^ int.from_bytes(others)).bit_length()
+    return steps.start + length - 1 - (differing_bits - 1) // 8
+
+
+def _unroll(plan: StepPlan, roots: list[bytes], first_step: int, length: int) -> bytes:
+    """Return the programs of ``length`` steps, each as its first index in ``roots``."""
+    start = first_step % len(plan.order)
+    repeated = plan.order * ((start + length) // len(plan.order) + 1)
+    indices = bytes(map(roots.index, plan.programs))
+    return repeated[start : start + length].translate(indices.ljust(256))
