@@ -30,12 +30,17 @@ GAME_BYTES = 1 << 18
 
 @dataclass(frozen=True)
 class Workload:
-    """What a claim can be about: at most ``steps`` steps of a program."""
+    """What a claim can be about: at most ``steps`` steps, each of one of these programs."""
 
-    program: CheckedProgram
+    programs: Sequence[CheckedProgram]
     steps: int
     data: DataSource
     recompute: bool = False
+
+    @property
+    def value_bytes(self) -> int:
+        """The bytes of all values of the largest step."""
+        return max(program.value_bytes for program in self.programs)
 
 
 def compute_overhead(workloads: Sequence[Workload]) -> int:
@@ -44,22 +49,22 @@ def compute_overhead(workloads: Sequence[Workload]) -> int:
     :param workloads: the training's first, and then the others of the task.
     """
     training = workloads[0]
-    program = training.program
-    operations = max(count_longest_recipe(workload.program) for workload in workloads)
+    programs = [program for workload in workloads for program in workload.programs]
+    operations = max(map(count_longest_recipe, programs))
     # A page of 256 records takes a few hundred bytes for its position and its root.
-    game = GAME_BYTES + 4 * (training.steps + operations // GROUP) + program.value_bytes // 4096
+    game = GAME_BYTES + 4 * (training.steps + operations // GROUP) + training.value_bytes // 4096
     overhead = FIXED_BYTES + DISPUTES * game
     for workload in workloads:
-        if batch_bytes := _count_batch_bytes(workload.program):
+        if batch_bytes := _count_batch_bytes(workload.programs[0]):
             data = workload.data
             page_bytes = 128 * (1 + data.sample_count // DATA_PAGES) * len(data.fields)
             overhead += ORDER_BYTES * data.sample_count + 8 * data.batch_size + batch_bytes + page_bytes
     if training.recompute:
         return overhead + GATHERED_BYTES * operations
-    overhead += VALUE_BYTES * sum(len(workload.program.values) for workload in workloads)
+    overhead += VALUE_BYTES * sum(len(program.values) for program in programs)
     # Of the footprint's three copies of the values, a dispute takes two. The third is for all programs' buffers.
-    buffers = sum(_measure_buffers(workload.program) for workload in workloads)
-    return overhead + max(buffers - max(workload.program.value_bytes for workload in workloads), 0)
+    buffers = sum(max(map(_measure_buffers, workload.programs)) for workload in workloads)
+    return overhead + max(buffers - max(workload.value_bytes for workload in workloads), 0)
 
 
 def count_longest_recipe(program: CheckedProgram) -> int:

@@ -23,6 +23,7 @@ from solvent.ml.exact import selftest, spare_memory
 from solvent.ml.exact.backend import KernelMismatch
 from solvent.ml.exact.cuda.machine import CudaMachine, required_bytes
 from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.exact.wide_loops import WideSchedule
 from solvent.ml.training.replay import StepRunner, replay
 from solvent.ml.workers.auditor import Auditor
@@ -43,6 +44,7 @@ from solvent.runtime.pallets import disputes, system, workers
 from solvent.runtime.pallets.tasks import segment_job
 from solvent.runtime.vm import schedule
 from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.vm.program import Node
 from solvent.version import VERSION
 from tests.gpu.stand_in import StandIn
@@ -319,7 +321,7 @@ def test_no_schedule_is_planned_for_a_task_that_does_not_fit(task: tasks.TinyTas
     gpu.set_memory(measure_least(task) // 2)
     allocation = gpus.Gpus("cuda", Mock()).allocation(bytes(32))
     with patch.object(gpus, "plan_gpu_step") as plan, pytest.raises(NoGpuMemory):
-        allocation.reserve(lambda: [Executor(task.program, recompute=True)])
+        allocation.reserve(lambda: [StepExecutor(StepPrograms((task.program,)), recompute=True)])
     plan.assert_not_called()
 
 
@@ -448,8 +450,8 @@ def test_an_init_program_that_is_larger_than_the_step_sets_the_reservation(gpu: 
     allocation = gpus.Gpus("cuda", Mock()).allocation(bytes(32))
     tiny = tasks.build_task(TERMS, {})
     large_init = check_program(codec.replace(tasks.START, nodes=(Node("fill", (0, 256, 256), ()),)))
-    training = allocation.build_executor(tiny.program, 1, True, is_init=False)
-    init = allocation.build_executor(large_init, 1, True, is_init=True)
+    training = allocation.build_executor(StepPrograms((tiny.program,)), 1, True, is_init=False)
+    init = allocation.build_executor(StepPrograms((large_init,)), 1, True, is_init=True)
     allocation.reserve(lambda: [training, init])
     assert gpu.used() == required_bytes(init.compute_placement()) > required_bytes(training.compute_placement())
     for _ in range(2):
@@ -466,7 +468,7 @@ def test_only_an_integrated_gpu_takes_from_the_hosts_memory_limit(
     monkeypatch.setattr(compute.backends["cuda"].device, "is_integrated", is_integrated)
     compute.reserve_unified = reservations.reserve_unified
     allocation = compute.allocation(bytes(32))
-    training = allocation.build_executor(tasks.build_task(TERMS, {}).program, 1, True, is_init=False)
+    training = allocation.build_executor(StepPrograms((tasks.build_task(TERMS, {}).program,)), 1, True, is_init=False)
     reservations.admit(bytes(32), Need(2**30, 0))
     if is_integrated:
         with pytest.raises(NoGpuMemory, match="--max-memory"):

@@ -62,7 +62,9 @@ class SideBySide:
         self._task_inputs = task_inputs
         self._prepare = prepare
         self._slots = 1
-        if len(segments) > 1 and task_inputs.program.gas * task_inputs.spec.checkpoint_interval >= MIN_SEGMENT_GAS:
+        spec = task_inputs.spec
+        segment_gas = task_inputs.steps.count_operations(spec.first_step, spec.checkpoint_interval)
+        if len(segments) > 1 and segment_gas >= MIN_SEGMENT_GAS:
             self._slots = self._count_slots()
         self._unfinished = list(segments) if self._slots > 1 else []
         self._lanes: dict[int, _Lane] = {}

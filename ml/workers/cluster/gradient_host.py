@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 from weakref import WeakSet
@@ -10,7 +11,7 @@ from weakref import WeakSet
 import numpy as np
 
 from solvent.machine.resources import count_cores
-from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
 from solvent.ml.workers.cluster.split import Types, flatten, unflatten
@@ -23,11 +24,12 @@ from solvent.runtime.vm.job import Job
 class GradientRunner:
     """An executor of `Split.compute_gradients`, with the frozen tensors that it reads. Mutable."""
 
-    executor: Executor
+    executor: StepExecutor
     job: Job
     frozen: Tensors
     weight_types: Types
-    gradient_types: Types
+    gradient_types: Sequence[Types]
+    """Those of each program."""
     loaded: Message | None = None
     """The message of the weights that the executor has."""
 
@@ -36,7 +38,8 @@ class GradientRunner:
 
     def compute(self, number: int, batch: Tensors, scalars: np.ndarray) -> np.ndarray:
         """Return the gradients of a step in one buffer."""
-        return flatten(self.executor.advance(self.job, number, batch, scalars), self.gradient_types)
+        types = self.gradient_types[self.executor.steps.index_at(number)]
+        return flatten(self.executor.advance(self.job, number, batch, scalars), types)
 
 
 @dataclass(frozen=True)

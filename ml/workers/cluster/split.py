@@ -10,7 +10,7 @@ A submitter chooses all names in a program, so only its data flow counts here.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Container, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -21,6 +21,7 @@ from solvent.runtime.errors import ProgramError, SolventError
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.operators_map import decode_line
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.vm.program import Input, Named, Node, Program
 from solvent.runtime.vm.schedule import aligned
 from solvent.runtime.vm.types import TensorType
@@ -35,7 +36,11 @@ class CannotSpread(SolventError):
 
 @dataclass(frozen=True)
 class Split:
-    """A step as three programs. They name a tensor by its value's number in the step, so no two names can collide."""
+    """A step as three programs.
+
+    They name a state tensor by its value's number in the step, and a gradient by its position, so no two names can
+    collide. The programs of a plan number their other values differently, but mostly get the same ``update`` this way.
+    """
 
     compute_gradients: CheckedProgram
     """Reads the batch, frozen tensors and ``weights``, and has the ``gradients`` as its metrics."""
@@ -55,10 +60,29 @@ class Split:
     """The gated tensors that ``compute_gradients`` reads."""
     gradients: Types
     """What the rest of the step reads of ``compute_gradients``. That includes the loss, and batch norm's statistics."""
+    inputs: frozenset[int]
+    """The inputs of the step that ``compute_gradients`` has."""
 
 
-def split_step(step: CheckedProgram) -> Split:
-    """Split a training step. Raises `CannotSpread`."""
+def split_steps(steps: StepPrograms) -> list[Split]:
+    """Split each program of a task. They then have the same state, gate and weights. Raises `CannotSpread`."""
+    splits = [split_step(program) for program in steps.programs]
+    if len({(split.gate, split.gated) for split in splits}) > 1:
+        raise CannotSpread("its step programs do not all change the same tensors at the end of an update")
+    inputs = frozenset(value for split in splits for value in split.inputs)
+    return [
+        split if split.inputs == inputs else split_step(program, inputs)
+        for program, split in zip(steps.programs, splits, strict=True)
+    ]
+
+
+def join_gradient_programs(splits: Sequence[Split], order: bytes) -> StepPrograms:
+    """Return the programs that compute gradients, for one executor. Unlike a plan's, their metrics may differ."""
+    return StepPrograms(tuple(split.compute_gradients for split in splits), order)
+
+
+def split_step(step: CheckedProgram, kept: Collection[int] = ()) -> Split:
+    """Split a training step. Its gradients get the ``kept`` inputs even if they need none. Raises `CannotSpread`."""
     gate, gated = _find_gate(step)
     pairs = zip(step.start_state, step.state, strict=True)
     changing = {old: new for (_, old, _), (_, new, _) in pairs if old != new}
@@ -72,11 +96,14 @@ def split_step(step: CheckedProgram) -> Split:
     if not gradients:
         raise CannotSpread("all that a step computes from its batch depends on the step before it")
 
-    outputs = {str(value): value for value in sorted(gradients)}
+    given = {value: f"gradient {position}" for position, value in enumerate(sorted(gradients))}
+    outputs = {name: value for value, name in given.items()}
+    _, read = _find_ancestors(step, [*gradients, *kept], ())
+    inputs = frozenset(value for value in read if value < len(step.program.inputs))
     try:
-        compute_gradients = _extract(step, {}, outputs | _name_loss(step, gradients), ())
-        update = _extract(step, changing, metrics, gradients)
-        accumulate = _extract(step, accumulators, metrics, gradients)
+        compute_gradients = _extract(step, {}, outputs | _name_loss(step, gradients), {}, inputs)
+        update = _extract(step, changing, metrics, given)
+        accumulate = _extract(step, accumulators, metrics, given)
     except ProgramError as error:
         raise CannotSpread(f"its step cannot be split into valid programs: {error}") from None
     return Split(
@@ -89,6 +116,7 @@ def split_step(step: CheckedProgram) -> Split:
         gated=frozenset(map(str, gated)),
         weights={name: kind for name, _, kind in compute_gradients.start_state if int(name) in gated},
         gradients={name: step.values[value] for name, value in outputs.items()},
+        inputs=inputs,
     )
 
 
@@ -166,20 +194,25 @@ def _name_loss(step: CheckedProgram, gradients: set[int]) -> dict[str, int]:
 
 
 def _extract(
-    step: CheckedProgram, changes: Mapping[int, int], metrics: Mapping[str, int], given: Collection[int]
+    step: CheckedProgram,
+    changes: Mapping[int, int],
+    metrics: Mapping[str, int],
+    given: Mapping[int, str],
+    kept: Collection[int] = (),
 ) -> CheckedProgram:
     """Return the program that computes these metrics and ``changes``, which map state inputs to new values.
 
-    It reads the ``given`` values as state, and leaves all other state as it is. Raises `ProgramError`.
+    It reads the ``given`` values as state of those names, also has the ``kept`` inputs, and leaves all other state as
+    it is. Raises `ProgramError`.
     """
-    indices, needed = _find_ancestors(step, [*changes, *changes.values(), *metrics.values()], given)
+    indices, needed = _find_ancestors(step, [*changes, *changes.values(), *metrics.values(), *kept], given)
     inputs = {}
     for value in sorted(needed):
         is_input = value < len(step.program.inputs)
         if is_input and step.program.inputs[value].kind != "state":
             inputs[value] = step.program.inputs[value]
         elif is_input or value in given:
-            inputs[value] = Input("state", str(value), *step.values[value])
+            inputs[value] = Input("state", given.get(value, str(value)), *step.values[value])
     values = [*inputs, *(value for index in indices for value in step.outputs(index))]
     numbers = {value: number for number, value in enumerate(values)}
 

@@ -2,17 +2,28 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 import numpy as np
 
 from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.training.replay import StepRunner
-from solvent.ml.workers.cluster.split import ONE_STEP_PER_UPDATE, CannotSpread, Split, count_bytes, split_step
+from solvent.ml.workers.cluster.split import (
+    ONE_STEP_PER_UPDATE,
+    CannotSpread,
+    Split,
+    count_bytes,
+    join_gradient_programs,
+    split_steps,
+)
 from solvent.ml.workers.cluster.updater import Updater
 from solvent.runtime.pallets.tasks.footprints import BUFFER_BYTES, LAUNCH_BYTES, NODE_BYTES
+from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.gas import step_time
-from solvent.runtime.vm.schedule import compute_schedule
+from solvent.runtime.vm.plan import StepPrograms
+from solvent.runtime.vm.schedule import Schedule, compute_schedule
 
 MIN_STEP_SECONDS = 0.5
 """The shortest step that is spread. A call through Dask and the storage takes some hundredths of a second."""
@@ -26,9 +37,9 @@ GRADIENT_COPIES = 2
 class PreparedSplit:
     """A split step, ready to run. Its executors have allocated nothing yet."""
 
-    split: Split
+    splits: Sequence[Split]
     updater: Updater
-    gradient_executor: Executor
+    gradient_executor: StepExecutor
     machine_memory: int
     """The most bytes that a machine takes for the gradients of one step."""
     own_memory: int
@@ -42,31 +53,35 @@ def prepare_split(runner: StepRunner, steps: range, speed: float, own_speed: flo
 
     :param own_speed: that of one thread of the solver's process.
     """
-    split = split_step(runner.steps.first)
-    updater = Updater(split, runner)
+    splits = split_steps(runner.steps)
+    updater = Updater(splits, runner)
     ends = np.flatnonzero(updater.is_update[steps.start : steps.stop - 1]) + 1
     update_lengths = np.diff([0, *ends, len(steps)])
     if update_lengths.max() == 1:
         raise CannotSpread(ONE_STEP_PER_UPDATE)
-    own_load = require_gain(split, update_lengths, speed, own_speed)
-    executor = _open_gradient_executor(split, runner.executor.at(0))
-    buffers = count_bytes(split.weights) + GRADIENT_COPIES * count_bytes(split.gradients) + BUFFER_BYTES
+    programs = join_gradient_programs(splits, runner.steps.order)
+    mean_operations = programs.count_operations(steps.start, len(steps)) / len(steps)
+    largest = max(splits, key=lambda split: count_bytes(split.gradients))
+    own_load = require_gain(largest, mean_operations, update_lengths, speed, own_speed)
+    executor = _open_gradient_executor(programs, runner.executor)
+    buffers = count_bytes(largest.weights) + GRADIENT_COPIES * count_bytes(largest.gradients) + BUFFER_BYTES
     return PreparedSplit(
-        split=split,
+        splits=splits,
         updater=updater,
         gradient_executor=executor,
-        machine_memory=_measure(executor) + buffers,
-        own_memory=_measure(updater.accumulate) + _measure(updater.update) + buffers,
+        machine_memory=_measure(executor.executors) + buffers,
+        own_memory=sum(_measure([one]) for one in updater.executors.values()) + buffers,
         own_load=own_load,
     )
 
 
-def require_gain(split: Split, update_lengths: np.ndarray, speed: float, own_speed: float) -> float:
+def require_gain(split: Split, operations: float, update_lengths: np.ndarray, speed: float, own_speed: float) -> float:
     """Raise `CannotSpread` unless two machines would be faster than one, and return `PreparedSplit.own_load`.
 
+    :param operations: the mean of those that the gradients of a step take.
     :param update_lengths: the number of steps in each update.
     """
-    step_seconds = split.compute_gradients.gas / speed
+    step_seconds = operations / speed
     if step_seconds < MIN_STEP_SECONDS:
         raise CannotSpread(
             f"the gradients of a step take about {step_seconds:.2g} s, and spreading gains from {MIN_STEP_SECONDS} s; "
@@ -81,7 +96,7 @@ def require_gain(split: Split, update_lengths: np.ndarray, speed: float, own_spe
     weights_seconds = 2 * count_bytes(split.weights) / BYTES_PER_SECOND
     serial_seconds = transfer_seconds + step_time(split.update) / own_speed + weights_seconds
     spread_seconds = np.maximum(machines_seconds, solver_seconds).mean() + serial_seconds
-    alone_seconds = update_lengths.mean() * (split.compute_gradients.gas + split.update.gas) / speed
+    alone_seconds = update_lengths.mean() * (operations + split.update.gas) / speed
     if spread_seconds >= alone_seconds:
         raise CannotSpread(
             f"an update takes about {alone_seconds:,.1f} s on one machine, and {spread_seconds:,.1f} s on two, which "
@@ -90,18 +105,22 @@ def require_gain(split: Split, update_lengths: np.ndarray, speed: float, own_spe
     return float((solver_seconds.mean() + serial_seconds) / alone_seconds)
 
 
-def _open_gradient_executor(split: Split, whole: Executor) -> Executor:
-    """Return an executor that keeps its activations if that takes no more memory than the ``whole`` step does."""
-    program = split.compute_gradients
-    if whole.schedule is None:
-        return Executor(program, recompute=False)
-    schedule = compute_schedule(program, kept_bytes=program.value_bytes)
-    if schedule is None or schedule.size > whole.schedule.size:
-        schedule = compute_schedule(program)
-    return Executor(program, recompute=schedule or False)
+def _open_gradient_executor(programs: StepPrograms, whole: StepExecutor) -> StepExecutor:
+    """Return an executor that keeps its activations if that takes no more memory than the ``whole`` steps do."""
+    sizes = [executor.schedule.size for executor in whole.executors if executor.schedule is not None]
+    if not sizes:
+        return StepExecutor(programs, recompute=False)
+    return StepExecutor(programs, recompute=[_fit_schedule(one, max(sizes)) or False for one in programs.programs])
 
 
-def _measure(executor: Executor) -> int:
-    """Return the bytes of an executor's buffers and bookkeeping."""
-    placement = executor.compute_placement()
-    return placement.size + LAUNCH_BYTES * len(placement.schedule) + NODE_BYTES * len(executor.checked.program.nodes)
+def _fit_schedule(program: CheckedProgram, size: int) -> Schedule | None:
+    keeping = compute_schedule(program, kept_bytes=program.value_bytes)
+    return keeping if keeping is not None and keeping.size <= size else compute_schedule(program)
+
+
+def _measure(executors: Sequence[Executor]) -> int:
+    """Return the bytes of the buffers that these executors share, and of their bookkeeping."""
+    placements = [executor.compute_placement() for executor in executors]
+    launches = sum(len(placement.schedule) for placement in placements)
+    nodes = sum(len(executor.checked.program.nodes) for executor in executors)
+    return max(placement.size for placement in placements) + LAUNCH_BYTES * launches + NODE_BYTES * nodes

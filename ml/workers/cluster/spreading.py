@@ -166,9 +166,10 @@ class SpreadRunner:
             raise CannotSpread(f"no machine has the {prepared.machine_memory / 2**20:,.1f} MiB that its gradients need")
         self._cluster.reserve_updater(self, prepared.own_memory, prepared.own_load)
         prepared.updater.load(self._in_segments.state())
-        split = prepared.split
+        weights = prepared.splits[0].weights
+        gradients = [split.gradients for split in prepared.splits]
         frozen = prepared.updater.get_frozen()
-        runner = GradientRunner(prepared.gradient_executor, self._runner.job, frozen, split.weights, split.gradients)
+        runner = GradientRunner(prepared.gradient_executor, self._runner.job, frozen, weights, gradients)
         storage = self._cluster.storage / self._allocation.task_id.hex()
         describe_step = partial(self._runner.describe, {})
         self._queue = GradientQueue(self._cluster, storage, runner, prepared.machine_memory, describe_step)

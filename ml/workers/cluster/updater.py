@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import numpy as np
 
 from solvent.ml.exact.backend import copy_array
@@ -13,14 +15,19 @@ from solvent.ml.workers.cluster.split import Split, flatten, unflatten
 
 
 class Updater:
-    """Runs `Split.accumulate` and `Split.update` on the inputs of the whole step's ``runner``. Mutable."""
+    """Runs `Split.accumulate` and `Split.update` on the inputs of the whole steps' ``runner``. Mutable.
 
-    def __init__(self, split: Split, runner: StepRunner) -> None:
-        self._split = split
+    :param splits: that of each of the runner's programs.
+    """
+
+    def __init__(self, splits: Sequence[Split], runner: StepRunner) -> None:
+        self._splits = splits
+        self._split = splits[0]
+        """It stands for all in the names and types of the state."""
         self._runner = runner
-        self.accumulate = Executor(split.accumulate, recompute=False)
-        self.update = Executor(split.update, recompute=False)
-        self.is_update = runner.scalars[:, runner.job.scalar_names.index(split.gate)] > 0
+        programs = {program.root: program for split in splits for program in (split.accumulate, split.update)}
+        self.executors = {root: Executor(program, recompute=False) for root, program in programs.items()}
+        self.is_update = runner.scalars[:, runner.job.scalar_names.index(self._split.gate)] > 0
         """For each step, whether its gate is positive."""
         self._state: Tensors = {}
         """Each tensor as it was loaded, or as a view into the executor that wrote it last."""
@@ -48,11 +55,13 @@ class Updater:
 
     def advance(self, number: int, gradients: np.ndarray) -> Tensors:
         """Finish step ``number`` with its `Split.gradients` in one buffer, and return its metrics."""
-        executor = self.update if self._changes_weights(number) else self.accumulate
-        step = self._runner.describe(self._state | unflatten(gradients, self._split.gradients), number)
+        split = self._splits[self._runner.steps.index_at(number)]
+        program = split.update if self._changes_weights(number) else split.accumulate
+        executor = self.executors[program.root]
+        step = self._runner.describe(self._state | unflatten(gradients, split.gradients), number)
         executor.load(step.state)
         metrics = executor.advance(step.job, number, step.batch, step.scalars)
-        unchanged = find_untouched(executor.checked)
+        unchanged = find_untouched(program)
         self._state |= {name: view for name, view in executor.view_state().items() if name not in unchanged}
         self._has_loaded_nan = False
         return metrics
@@ -70,8 +79,8 @@ class Updater:
     def release(self) -> None:
         """Free the buffers, and with them the resident state."""
         self._state = {}
-        self.accumulate.release()
-        self.update.release()
+        for executor in self.executors.values():
+            executor.release()
 
     def _changes_weights(self, number: int) -> bool:
         return self._has_loaded_nan or bool(self.is_update[number])

@@ -20,7 +20,7 @@ from solvent.connection.blobs import root_of_file
 from solvent.errors import BadAnswer
 from solvent.machine.resources import count_cores
 from solvent.ml.dispute.costs import Workload
-from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.training.checkpoints.partial_checkpoints import (
     Elsewhere,
@@ -40,7 +40,7 @@ from solvent.ml.workers.inputs.hosted_data import HostedBlobs
 from solvent.ml.workers.inputs.own_start import find_own_start
 from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of, migrate_samples
 from solvent.ml.workers.inputs.start_state import StartState, fetch_cached
-from solvent.ml.workers.resources.activations import choose_schedule
+from solvent.ml.workers.resources.activations import choose_schedules
 from solvent.ml.workers.resources.compute import CPU, Allocation
 from solvent.ml.workers.resources.limits import BLOBS, CannotRun, TaskRefused, TooSlow, compute_need
 from solvent.ml.workers.resources.task_folders import TaskDownloads, open_task_folder
@@ -56,7 +56,8 @@ from solvent.runtime.releases.versions import worker_version
 from solvent.runtime.trees import PADDING
 from solvent.runtime.vm.check import CheckedProgram, check_encoded
 from solvent.runtime.vm.job import Job
-from solvent.runtime.vm.schedule import Schedule, find_schedule
+from solvent.runtime.vm.plan import StepPlan, StepPrograms, compute_plan_root, join_programs
+from solvent.runtime.vm.schedule import Schedule, find_schedule, require_schedule
 
 MIN_OMITTED_SHARE = 1 / 16
 """Omitting less of a state saves too little to make its readers depend on other blobs."""
@@ -71,13 +72,13 @@ class TaskInputs:
     ``folder`` is where its checkpoints go, and ``replays`` is the number of noisy replays in a tolerant audit. It has a
     ``start_state`` if it continues another task or has uploaded weights. A continued task may have no init program;
     then only its solver is sure to need the start. Its checkpoints omit frozen tensors if they ``may_be_partial``.
-    It has a ``schedule`` only with the option ``recompute``: otherwise a dispute's clocks leave no time to compute
-    values again, so they are kept. ``workloads`` are what its disputes can be about.
+    It has ``schedules``, one for each step program, only with the option ``recompute``: otherwise a dispute's clocks
+    leave no time to compute values again, so they are kept. ``workloads`` are what its disputes can be about.
     """
 
     task: bytes
     spec: TaskSpec
-    program: CheckedProgram
+    steps: StepPrograms
     init_program: CheckedProgram | None
     inputs: Inputs
     folder: Path
@@ -86,8 +87,13 @@ class TaskInputs:
     replays: int = 0
     start_state: StartState | None = None
     may_be_partial: bool = True
-    schedule: Schedule | None = None
+    schedules: Sequence[Schedule] = ()
     workloads: Sequence[Workload] = ()
+
+    @property
+    def program(self) -> CheckedProgram:
+        """A step program, for what all have in common (`StepPrograms.first`)."""
+        return self.steps.first
 
     def start(self) -> Tensors:
         """Return the state that the task starts from; no tensors, if there is none."""
@@ -128,13 +134,12 @@ class TaskInputs:
     @cached_property
     def trainer(self) -> StepRunner:
         """The runner of training steps (segments from 1 on)."""
-        return self._runner(self.program, 1, self.threads)
+        return self._runner(1, self.threads)
 
     @cached_property
     def initializer(self) -> StepRunner:
         """The runner of the init program (segment 0), if there is one."""
-        assert self.init_program is not None
-        return self._runner(self.init_program, 0, 1)
+        return self._runner(0, 1)
 
     @cached_property
     def tolerant_runner(self) -> Runner:
@@ -145,23 +150,22 @@ class TaskInputs:
 
     def reserve(self) -> None:
         """Set GPU memory aside for training or replaying, before the job is accepted. Raises `NoGpuMemory`."""
-        programs = [(self.program, 1)]
-        if self.init_program is not None:
-            programs.append((self.init_program, 0))
-        self.allocation.reserve(lambda: [self._executor(program, segment, 1) for program, segment in programs])
+        segments = (1,) if self.init_program is None else (1, 0)
+        self.allocation.reserve(lambda: [self._executor(segment, 1) for segment in segments])
 
     def runner(self, segment: int) -> StepRunner:
         return self.trainer if segment else self.initializer
 
-    def _runner(self, program: CheckedProgram, segment: int, threads: int) -> StepRunner:
-        executor = self._executor(program, segment, threads)
-        return StepRunner(program, self._job(segment), self.inputs, executor=executor)
+    def _runner(self, segment: int, threads: int) -> StepRunner:
+        executor = self._executor(segment, threads)
+        return StepRunner(executor.steps, self._job(segment), self.inputs, executor=executor)
 
-    def _executor(self, program: CheckedProgram, segment: int, threads: int) -> Executor:
-        recompute: Schedule | bool = self.schedule is not None
-        if segment and self.schedule:  # it is the training program's; the init program's executor finds its own
-            recompute = self.schedule
-        return self.allocation.build_executor(program, threads, recompute, is_init=segment == 0)
+    def _executor(self, segment: int, threads: int) -> StepExecutor:
+        if segment:
+            return self.allocation.build_executor(self.steps, threads, self.schedules or False, is_init=False)
+        assert self.init_program is not None
+        init = StepPrograms((self.init_program,))
+        return self.allocation.build_executor(init, threads, bool(self.schedules), is_init=True)
 
     def _job(self, segment: int) -> Job:
         """A job with the task's seed, data and scalars; its start state does not matter to a runner."""
@@ -245,36 +249,40 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
             f"the task needs runtime version {needed}, and this release supports versions up to {supported}: "
             "install a newer one"
         )
-    program = _read_program(session, spec.program)
+    steps = _read_steps(session, spec.program)
+    program = steps.first
     init_program = _read_program(session, spec.init_program) if spec.init_program else None
     # The chain allows this name. A solver that could not read its own checkpoints would lose every dispute.
     if any(name == METADATA_KEY for name, _, _ in program.state):
         raise CannotRun(f"no checkpoint can hold a tensor named {METADATA_KEY}. The submitter must rename it")
-    claims = [(program, spec.checkpoint_interval)]
+    # Each further program that a claim can be about, and the most steps of such a claim.
+    others: list[tuple[CheckedProgram, int]] = []
     if init_program is not None:
-        claims.append((init_program, 1))
+        others.append((init_program, 1))
     distance_program = None
     if spec.mode == tasks.TOLERANT:
         audit_programs = session.chain.read(tasks.AUDIT_PROGRAMS, task_id)
-        claims.append((_read_program(session, audit_programs.perturbed), spec.checkpoint_interval))
+        others.append((_read_program(session, audit_programs.perturbed), spec.checkpoint_interval))
         distance_program = _read_program(session, audit_programs.distance)
-        claims.append((distance_program, 1))
+        others.append((distance_program, 1))
     start_items = session.chain.read(tasks.STARTS, task_id) or ()
     options = read_options(session, task_id)
+    other_programs = [checked for checked, _ in others]
     # The chain computes no schedule for a deep program. Its clocks assume a bound, which `find_schedule` enforces.
-    if options.recompute and any(find_schedule(checked) is None for checked, _ in claims):
+    if options.recompute and any(find_schedule(checked) is None for checked in (*steps.programs, *other_programs)):
         raise TooSlow(
             "recomputing the task's activations would take longer than the chain allows for. The submitter must "
             "change the task: leave out the option `recompute`"
         )
 
-    need = compute_need(spec, [checked for checked, _ in claims], trains, start_items, options.recompute)
-    workloads = [Workload(checked, steps, spec.data, options.recompute) for checked, steps in claims]
-    schedule = None
+    need = compute_need(spec, [steps, *other_programs], trains, start_items, options.recompute)
+    workloads = [Workload(steps.programs, spec.checkpoint_interval, spec.data, options.recompute)]
+    workloads += [Workload([checked], count, spec.data, options.recompute) for checked, count in others]
+    schedules: list[Schedule] = []
     if options.recompute and session.compute.device == CPU:
-        schedule, need = choose_schedule(program, need, session.reservations.limits.memory)
-    elif options.recompute:  # a GPU chooses by its own memory. This one is for the CPU, should the GPU fail
-        schedule = find_schedule(program)
+        schedules, need = choose_schedules(steps.programs, need, session.reservations.limits.memory)
+    elif options.recompute:  # a GPU chooses by its own memory. These are for the CPU, should the GPU fail
+        schedules = [require_schedule(checked) for checked in steps.programs]
     start = None
     blobs = need.blobs
     if start_items:
@@ -295,7 +303,7 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
     return TaskInputs(
         task=task_id,
         spec=spec,
-        program=program,
+        steps=steps,
         init_program=init_program,
         inputs=NO_INPUTS,
         folder=session.folder / task_id.hex(),
@@ -303,7 +311,7 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
         allocation=allocation,
         replays=replays,
         start_state=start,
-        schedule=schedule,
+        schedules=schedules,
         workloads=workloads,
     )
 
@@ -316,6 +324,16 @@ def _list_inherited(start: StartState, program: CheckedProgram, init_program: Ch
     frozen_names = {sources.get(name) for name in find_untouched(program)}
     frozen = {tensor.blob for tensor in start.locations if tensor.name in frozen_names}
     return {tensor.blob for tensor in start.locations} - frozen
+
+
+def _read_steps(session: Session, root: bytes) -> StepPrograms:
+    """Return the step programs that a spec names: those of a plan, or one."""
+    plan: StepPlan | None = session.chain.read(tasks.PLANS, root)
+    if plan is None:
+        return StepPrograms((_read_program(session, root),))
+    if compute_plan_root(plan) != root:
+        raise BadAnswer(f"the node sent a plan that does not hash to {root.hex()}; use another node")
+    return join_programs([_read_program(session, program) for program in plan.programs], plan.order)
 
 
 def _read_program(session: Session, root: bytes) -> CheckedProgram:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from solvent.ml.exact.spare_memory import compute_spare_memory
@@ -10,17 +11,28 @@ from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.schedule import Schedule, compute_schedule, require_schedule
 
 
-def choose_schedule(program: CheckedProgram, need: Need, limit: int) -> tuple[Schedule, Need]:
-    """Return the schedule to train with, and the task's need with it. Activations are kept if the task then fits into
-    `SHARE` of the memory ``limit``, which leaves room for other tasks. `KEEP_VARIABLE` may allow all of it, or none."""
-    assumed = require_schedule(program)
-    allowed = compute_spare_memory(limit)
-    if need.memory > allowed:
+def choose_schedules(programs: Sequence[CheckedProgram], need: Need, limit: int) -> tuple[list[Schedule], Need]:
+    """Return the schedule to train with for each step program, and the task's need with them.
+
+    A program keeps its activations if the task then fits into `SHARE` of the memory ``limit``, which leaves room for
+    other tasks. `KEEP_VARIABLE` may allow all of it, or none.
+    """
+    assumed = [require_schedule(program) for program in programs]
+    spare = compute_spare_memory(limit) - need.memory
+    if spare < 0:
         return assumed, need
-    keeping = compute_schedule(program, kept_bytes=program.value_bytes)
-    if keeping is None:
-        return assumed, need
-    memory = need.memory + max(keeping.size - assumed.size, 0)
-    if memory > allowed:
-        return assumed, need
-    return keeping, replace(need, memory=memory)
+    size = measure_arena(assumed)
+    keeping = list_keeping(programs, assumed)
+    chosen = [fast if fast.size <= size + spare else own for fast, own in zip(keeping, assumed, strict=True)]
+    return chosen, replace(need, memory=need.memory + max(measure_arena(chosen) - size, 0))
+
+
+def list_keeping(programs: Sequence[CheckedProgram], schedules: Sequence[Schedule]) -> list[Schedule]:
+    """Return for each program the schedule that keeps all activations, or else its one of the ``schedules``."""
+    pairs = zip(programs, schedules, strict=True)
+    return [compute_schedule(program, kept_bytes=program.value_bytes) or schedule for program, schedule in pairs]
+
+
+def measure_arena(schedules: Sequence[Schedule]) -> int:
+    """Return the bytes of the one arena that the schedules of a task's step programs share."""
+    return max(schedule.size for schedule in schedules)

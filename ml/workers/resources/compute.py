@@ -14,16 +14,15 @@ from typing import Any, NamedTuple, TypeVar
 from solvent.machine.resources import count_cores
 from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.devices import open_backend
-from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import Recompute, StepExecutor
 from solvent.ml.training.replay import Runner
 from solvent.ml.workers.resources.limits import TaskRefused
-from solvent.runtime.vm.check import CheckedProgram
-from solvent.runtime.vm.schedule import Schedule
+from solvent.runtime.vm.plan import StepPrograms
 
 T = TypeVar("T")
 CPU = "cpu"
-Executors = Callable[[], Iterable[Executor]]
-"""Returns the executors that a task needs for training or replaying: that of its training program first."""
+Executors = Callable[[], Iterable[StepExecutor]]
+"""Returns the executors that a task needs for training or replaying: that of its training steps first."""
 
 
 class NoGpuMemory(TaskRefused):
@@ -65,11 +64,9 @@ class Allocation:
         """Return the backend for the task's executors."""
         return open_backend(self.device, threads)
 
-    def build_executor(
-        self, program: CheckedProgram, threads: int, recompute: Schedule | bool, is_init: bool
-    ) -> Executor:
-        """Return an executor of the task's training program, or of its init program."""
-        return Executor(program, backend=self.backend(threads), recompute=recompute)
+    def build_executor(self, steps: StepPrograms, threads: int, recompute: Recompute, is_init: bool) -> StepExecutor:
+        """Return an executor of the task's training steps, or of its init program."""
+        return StepExecutor(steps, backend=self.backend(threads), recompute=recompute)
 
     def count_slots(self, threads: int) -> int:
         """Return how many of the task's computations, of so many ``threads``, the hardware can run at once."""

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from weakref import WeakSet
 
-from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 
 
 class GpuTurns:
@@ -22,14 +22,14 @@ class GpuTurns:
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
-        self._init_executors: WeakSet[Executor] = WeakSet()
-        self._training_executors: WeakSet[Executor] = WeakSet()
+        self._init_executors: WeakSet[StepExecutor] = WeakSet()
+        self._training_executors: WeakSet[StepExecutor] = WeakSet()
         self._is_init_turn = False
         self._computing: set[threading.Thread] = set()
         self._waiting: set[threading.Thread] = set()
         """The computing threads that wait to train. They have no use for either program's buffers meanwhile."""
 
-    def add(self, executor: Executor, is_init: bool) -> None:
+    def add(self, executor: StepExecutor, is_init: bool) -> None:
         """Have an executor free its buffers whenever the other program's turn begins."""
         with self._changed:
             (self._init_executors if is_init else self._training_executors).add(executor)

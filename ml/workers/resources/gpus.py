@@ -5,7 +5,8 @@ A task's GPU memory is reserved before the task is accepted, and its schedule is
 context is lost, the task continues on the CPU, with the schedule that the chain assumes. The worker then takes no new
 tasks until that one has ended, nor once all its GPUs are lost: a lost context stays lost until the process restarts.
 
-The reservation is that of the larger of the task's two programs (`solvent.ml.workers.resources.gpu_turns`).
+The reservation is that of the task's largest program. Its step programs share their memory, and take turns with its
+init program (`solvent.ml.workers.resources.gpu_turns`).
 """
 
 from __future__ import annotations
@@ -23,12 +24,14 @@ from solvent.ml.exact.cuda.machine import CudaBackend, required_bytes
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.gpu_schedule import GpuPlan, compute_gpu_spare, plan_gpu_step
+from solvent.ml.exact.step_executor import Recompute, StepExecutor
 from solvent.ml.workers.resources.compute import CPU, Allocation, Compute, Executors, NoGpuMemory, Supply
 from solvent.ml.workers.resources.gpu_turns import GpuTurns
 from solvent.ml.workers.resources.limits import NoRoom
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.vm.schedule import Schedule
 from solvent.runtime.vm.types import TensorType
 
@@ -48,7 +51,7 @@ def measure_reservation(executors: Executors) -> int:
 
     A cluster asks for that: its machines keep a dispute's player while they replay the task's other program.
     """
-    return sum(required_bytes(executor.compute_placement()) for executor in executors())
+    return sum(measure_largest(steps.executors) for steps in executors())
 
 
 def measure_largest(executors: Iterable[Executor]) -> int:
@@ -136,11 +139,9 @@ class GpuAllocation(Allocation):
     def backend(self, threads: int) -> Backend:
         return _Fallback(self, open_backend(CPU, threads))
 
-    def build_executor(
-        self, program: CheckedProgram, threads: int, recompute: Schedule | bool, is_init: bool
-    ) -> Executor:
+    def build_executor(self, steps: StepPrograms, threads: int, recompute: Recompute, is_init: bool) -> StepExecutor:
         backend = _Fallback(self, open_backend(CPU, threads), is_init)
-        executor = Executor(program, backend=backend, recompute=recompute)
+        executor = StepExecutor(steps, backend=backend, recompute=recompute)
         self.turns.add(executor, is_init)
         return executor
 
@@ -148,7 +149,7 @@ class GpuAllocation(Allocation):
         if self._is_reserved:
             return
         training, *further = executors()
-        needed = measure_largest((training, *further))
+        needed = measure_largest(executor for steps in (training, *further) for executor in steps.executors)
         refusals = []
         is_lasting = True
         for name, backend, others in self._gpus.rank(self):
@@ -173,12 +174,20 @@ class GpuAllocation(Allocation):
             self._gpus.reserve_unified(self._task, 0)
             raise
 
-    def _reserve_faster(self, backend: CudaBackend, others: int, training: Executor, needed: int) -> CudaBackend | None:
-        """Reserve memory for a faster schedule, if the GPU can spare it. It has so many ``others`` tasks already."""
-        if plan := plan_faster_step(training, needed, backend.device.memory().free, others):
+    def _reserve_faster(
+        self, backend: CudaBackend, others: int, training: StepExecutor, needed: int
+    ) -> CudaBackend | None:
+        """Reserve memory for faster schedules, if the GPU can spare it. It has so many ``others`` tasks already."""
+        free = backend.device.memory().free
+        plans = {
+            executor.checked.root: plan
+            for executor in training.executors
+            if (plan := plan_faster_step(executor, needed, free, others))
+        }
+        if plans:
             with suppress(CudaOutOfMemory, NoRoom):  # another task may have been faster
-                reserved = self._take(backend, max(plan.size, needed))
-                self._schedules[training.checked.root] = plan.schedule
+                reserved = self._take(backend, max(needed, *(plan.size for plan in plans.values())))
+                self._schedules = {root: plan.schedule for root, plan in plans.items()}
                 return reserved
         return None
 

@@ -34,6 +34,7 @@ from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks import TaskSpec, compute_footprint
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.plan import StepPrograms
 
 GIB = 1024**3
 PROGRAM_BYTES = GIB
@@ -107,7 +108,7 @@ class Need:
 
 def compute_need(
     spec: TaskSpec,
-    programs: Sequence[CheckedProgram],
+    programs: Sequence[StepPrograms | CheckedProgram],
     trains: bool = False,
     start: Sequence[Item] = (),
     recompute: bool = False,

@@ -15,9 +15,9 @@ from solvent.ml.exact.spare_memory import compute_spare_memory
 from solvent.ml.training.replay import Runner, State, StepRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
+from solvent.ml.workers.resources.activations import list_keeping, measure_arena
 from solvent.ml.workers.resources.compute import CPU
 from solvent.ml.workers.service.session import Session
-from solvent.runtime.vm.schedule import compute_schedule
 
 
 @contextmanager
@@ -34,22 +34,24 @@ def keeping_activations(session: Session, task_inputs: TaskInputs) -> Iterator[R
 
 
 def _borrow_runner(session: Session, task_inputs: TaskInputs) -> _BorrowingRunner | None:
-    program = task_inputs.program
-    reserved = task_inputs.schedule
-    if reserved is None or task_inputs.allocation.device != CPU or session.compute.has_dispute:
+    programs = task_inputs.steps.programs
+    reserved = task_inputs.schedules
+    if not reserved or task_inputs.allocation.device != CPU or session.compute.has_dispute:
         return None
-    if reserved.gas <= program.gas or not compute_spare_memory(session.reservations.limits.memory):
+    reserved_gas = sum(schedule.gas for schedule in reserved)
+    recomputes = reserved_gas > sum(program.gas for program in programs)
+    if not recomputes or not compute_spare_memory(session.reservations.limits.memory):
         return None
-    keeping = compute_schedule(program, kept_bytes=program.value_bytes)
-    if keeping is None or keeping.gas >= reserved.gas:
+    keeping = list_keeping(programs, reserved)
+    if sum(schedule.gas for schedule in keeping) >= reserved_gas:
         return None
     # Changing runners takes a copy of the state.
-    state_copy = sum(kind.bytes for _, _, kind in program.state) - keeping.read_only
-    extra = max(keeping.size - reserved.size, 0) + max(state_copy, 0)
+    state_copy = sum(kind.bytes for _, _, kind in task_inputs.program.state) - keeping[0].read_only
+    extra = max(measure_arena(keeping) - measure_arena(reserved), 0) + max(state_copy, 0)
     # The task has not touched its own reservation yet, so that still counts as available.
     if task_inputs.allocation.memory + extra > available_memory():
         return None
-    runner = _BorrowingRunner(session, replace(task_inputs, schedule=keeping).trainer, task_inputs.trainer, extra)
+    runner = _BorrowingRunner(session, replace(task_inputs, schedules=keeping).trainer, task_inputs.trainer, extra)
     if not session.reservations.borrow(extra):
         return None
     task_inputs.trainer.executor.release()

@@ -62,7 +62,7 @@ class Shape:
 
     def describe(self, root: bytes = TASK) -> Workload:
         data = DataSource(root, self.samples, (Field("x", "u8", ()),), bytes(32), self.batch)
-        return Workload(self.check(), self.steps, data, self.recompute)
+        return Workload([self.check()], self.steps, data, self.recompute)
 
 
 def dot(terms: int, matrices: int = 1) -> Node:
@@ -124,7 +124,7 @@ class OddTask:
         table = random.uniform(0.5, 1, (segments * shape.steps, 1)).astype("<f4")
         top = build_data_top(fields, shape.describe().data.fields)
         self.workload = shape.describe(top.root)
-        self.checked = self.workload.program
+        (self.checked,) = self.workload.programs
         self.inputs = Inputs(fields, table, top)
         scalars = (("rate",), tensor_root(table.tobytes()), len(table))
         job = Job(self.checked.root, TASK, 0, shape.steps, 0, self.workload.data, *scalars, 0)

@@ -4,23 +4,24 @@ from __future__ import annotations
 
 import numpy as np
 
-from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import StepRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.cluster.gradient_host import GradientRunner
-from solvent.ml.workers.cluster.split import split_step
+from solvent.ml.workers.cluster.split import join_gradient_programs, split_steps
 from solvent.ml.workers.cluster.updater import Updater
 
 
 def assert_same_bits(runner: StepRunner, start: Tensors, reload_at: int = -1) -> None:
     """Compute each update's gradients last to first, and compare state and metrics after every step."""
-    split = split_step(runner.steps.first)
-    updater = Updater(split, runner)
+    splits = split_steps(runner.steps)
+    updater = Updater(splits, runner)
     updater.load(start)
     runner.load(start)
-    executor = Executor(split.compute_gradients)
-    machine = GradientRunner(executor, runner.job, updater.get_frozen(), split.weights, split.gradients)
+    executor = StepExecutor(join_gradient_programs(splits, runner.steps.order))
+    types = [split.gradients for split in splits]
+    machine = GradientRunner(executor, runner.job, updater.get_frozen(), splits[0].weights, types)
     end = len(runner.scalars)
     gradients: dict[int, np.ndarray] = {}
     for number in range(end):

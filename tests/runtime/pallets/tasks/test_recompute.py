@@ -12,7 +12,7 @@ from solvent.bench.weights.large_programs import of_activations
 from solvent.ml.dispute.recomputed import RecomputedValues
 from solvent.ml.exact.executor import Executor, Step
 from solvent.ml.exact.spare_memory import KEEP_VARIABLE
-from solvent.ml.workers.resources.activations import choose_schedule
+from solvent.ml.workers.resources.activations import choose_schedules
 from solvent.ml.workers.resources.limits import Need
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import ProgramError
@@ -81,14 +81,14 @@ def test_a_worker_keeps_activations_that_fit_into_a_quarter_of_its_memory_or_as_
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     program, need = check_program(of_activations()), Need(1 << 28, 0)
-    assert choose_schedule(program, need, 1 << 40) == (require_schedule(program), need)
+    assert choose_schedules([program], need, 1 << 40) == ([require_schedule(program)], need)
     monkeypatch.delenv(KEEP_VARIABLE)
-    least = 4 * choose_schedule(program, need, 1 << 40)[1].memory
-    assert [choose_schedule(program, need, limit)[1] == need for limit in (least - 4, least)] == [True, False]
+    least = 4 * choose_schedules([program], need, 1 << 40)[1].memory
+    assert [choose_schedules([program], need, limit)[1] == need for limit in (least - 4, least)] == [True, False]
     monkeypatch.setenv(KEEP_VARIABLE, "1")
-    keeping, more = choose_schedule(program, need, 1 << 40)
+    (keeping,), more = choose_schedules([program], need, 1 << 40)
     assert (keeping.gas, more.memory - need.memory) == (program.gas, keeping.size - require_schedule(program).size)
-    assert choose_schedule(program, need, more.memory - 1) == (require_schedule(program), need)
+    assert choose_schedules([program], need, more.memory - 1) == ([require_schedule(program)], need)
 
 
 def test_a_program_that_would_repeat_unpaid_work_has_no_schedule() -> None:
