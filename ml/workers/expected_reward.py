@@ -120,9 +120,19 @@ def read_records(tasks: Iterable[Task]) -> Records:
     return Records(Record(settled, voided), Record(settled, refuted))
 
 
-def estimate_income(task: Task, segments: Sequence[int], record: Record, price: int, jackpots: int) -> Income:
+def estimate_income(
+    task: Task,
+    segments: Sequence[int],
+    record: Record,
+    price: int,
+    jackpots: int,
+    operations: Sequence[int] | None = None,
+) -> Income:
     """Estimate the reward and cost of replaying these segments, at ``price`` per unit of gas. A segment is listed once
-    for each verifier that reported on it, since each has its own noise."""
+    for each verifier that reported on it, since each has its own noise.
+
+    :param operations: those of each training segment, if the task has several step programs.
+    """
     lock = task.estimate.verifier_lock if task.spec.mode == TOLERANT else task.estimate.solver_lock
-    gas = replayed_gas(task.spec, task.estimate, segments)
+    gas = replayed_gas(task.spec, task.estimate, segments, operations)
     return Income(record.chance, compute_winner_share(lock, 2), jackpots, gas * price)

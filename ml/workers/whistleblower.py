@@ -299,7 +299,8 @@ class Whistleblower(HasStrategy):
         record = self._records.of(task)
         rarity = self.session.chain.read(system.PARAMETERS).market.forced_rarity
         jackpots = sum(audit.jackpot for audit in board.audits if audit.status == PASSED) // (2 * rarity)
-        income = estimate_income(task, segments, record, self.price, jackpots)
+        operations = self.session.chain.read(tasks.SEGMENT_OPERATIONS, task_id)
+        income = estimate_income(task, segments, record, self.price, jackpots, operations)
         if income.pays is not self._last_check_paid:
             self._last_check_paid = income.pays
             self.session.log.event(

@@ -16,6 +16,7 @@ from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, StepRunner, replay
 from solvent.ml.workers.cluster import coordinator, gradient_host, gradient_queue, split_costs
 from solvent.ml.workers.cluster.connection import ClusterFailed
+from solvent.ml.workers.cluster.coordinator import Cluster
 from solvent.ml.workers.cluster.spreading import SpreadingCluster
 from solvent.ml.workers.cluster.storage import Storage
 from solvent.ml.workers.cluster.updater import Updater
@@ -25,6 +26,7 @@ from solvent.runtime.vm.operators_int8 import QUANTIZE
 from solvent.runtime.vm.schedule import compute_schedule
 from tests.cluster.accumulating import INTERVAL, STEPS, UPDATES, compile_case
 from tests.cluster.conftest import MEMORY_LIMIT, Dask
+from tests.ml.exact.step_plans import language_plan
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.story
@@ -104,6 +106,25 @@ def test_every_state_root_is_that_of_one_machine(start: Start, machines: Dask, t
     assert count_machines(events) == 3
     assert training.list_reports() == ["spreading"]
     assert list((tmp_path / TASK.hex() / "steps").iterdir()) == []
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("kind", [SpreadingCluster, Cluster], ids=["spread", "in segments"])
+def test_a_task_of_several_programs_has_the_roots_of_one_machine(
+    start: Start, machines: Dask, tmp_path: Path, kind: type[Cluster]
+) -> None:
+    plan, log = language_plan(accumulates=True), EventLog("solver")
+    options = {"max_memory": 2**30} if kind is SpreadingCluster else {}
+    cluster = kind(machines.address, Storage(str(tmp_path)), log, **options)
+    with cluster.running():
+        runner = cluster.allocation(TASK).wrap(plan.runner(plan.list_schedules()), (0, 4, 6))
+        runner.load(plan.start)
+        for number, root in enumerate(plan.compute_roots()):
+            runner.advance(number)
+            if number + 1 in (4, 6):
+                assert compute_state_root(runner.state()) == root
+    gradients = {event for _, event in machines.take_events() if event.startswith("gradients")}
+    assert len(gradients) == (6 if kind is SpreadingCluster else 0)
 
 
 @pytest.mark.thorough(except_cases=["folder"])

@@ -25,19 +25,22 @@ BATCH, PIXELS, HIDDEN, CLASSES = 80, 12, 6, 3
 SAMPLES, STEPS, INTERVAL = 160, 12, 4
 
 
-def train_program() -> CheckedProgram:
-    """One step of SGD with momentum; the last matmul is the first layer's weight gradient."""
+def train_program(rows: int = BATCH) -> CheckedProgram:
+    """One step of SGD with momentum on a batch's first ``rows``; the last matmul is the first layer's gradient."""
     at = Builder()
     m1, m2 = at.input("state", "m1", "f32", PIXELS, HIDDEN), at.input("state", "m2", "f32", HIDDEN, CLASSES)
     w1, w2 = at.input("state", "w1", "f32", PIXELS, HIDDEN), at.input("state", "w2", "f32", HIDDEN, CLASSES)
     pixels, label = at.input("batch", "pixels", "u8", BATCH, PIXELS), at.input("batch", "label", "i32", BATCH)
     rate = at.input("scalar", "rate", "f32")
+    if rows < BATCH:
+        pixels = at.node("strided", pixels, attributes=(0, rows, PIXELS, PIXELS, 1))
+        label = at.node("strided", label, attributes=(0, rows, 1))
     x = at.node("mul", at.node("cast", pixels, attributes=(0,)), at.node("fill", attributes=(bits(1 / 255),)))
     before = at.node("matmul", x, w1, attributes=(0, 0))
     hidden = at.node("relu", before)
     logp = at.node("log_softmax", at.node("matmul", hidden, w2, attributes=(0, 0)), outputs=3)
     loss = at.node("block_sum", at.node("nll", logp, label))
-    grad = at.node("nll_backward", at.node("fill", attributes=(bits(1 / BATCH),)), label, attributes=(CLASSES,))
+    grad = at.node("nll_backward", at.node("fill", attributes=(bits(1 / rows),)), label, attributes=(CLASSES,))
     grad = at.node("log_softmax_backward", grad, logp, outputs=2)
     g2 = at.node("matmul", hidden, grad, attributes=(1, 0))
     back = at.node("relu_backward", at.node("matmul", grad, w2, attributes=(0, 1)), before)

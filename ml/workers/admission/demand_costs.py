@@ -35,6 +35,8 @@ def compute_answer_fee(chain: Reader, task_id: bytes) -> int:
     """Return the fee of one answer to a demand for a task's state, at the current multiplier, in units."""
     version = chain.read(system.RUNTIME_VERSION)
     root = chain.read(tasks.TASKS, task_id).spec.program
+    if plan := chain.read(tasks.PLANS, root):
+        root = plan.programs[0]
     summary = chain.read(tasks.SUMMARIES, root)
     if summary is None:  # the chain checks the program again
         program = chain.read(tasks.PROGRAMS, root)
@@ -44,6 +46,8 @@ def compute_answer_fee(chain: Reader, task_id: bytes) -> int:
     else:
         tensors = summary.tensors
         call_weight = as_of(version, programs.weigh_reading)(summary) + CALLS["tasks.program.tensor"] * tensors
+    if plan:
+        call_weight += as_of(version, programs.weigh_plan)(plan)
     call_weight += as_of(version, weigh_answer)([b""] * tensors)
     call_weight += CALLS["blobs.holder"] * _count_validators(chain)
     roots = tensors if chain.read(groups.READERS, task_id) is None else 2 * tensors

@@ -37,6 +37,7 @@ MARKET = (blobs, disputes, groups, jackpot, profiles, proofs, reports, tasks, wo
 UNREMARKABLE = (
     *("_cursor", "_counts", "_swept"),
     *("programs", "distinct", "recomputation", "derived", "needs", "options", "starts", "footprints"),
+    *("plans", "facts", "segment_operations", "stored_until", "expiries"),
     *("keeping", "delivering"),
     *("progress", "curves"),
     *("_nodes", "_next_node", "_versions", "_offers", "_obsolete"),

@@ -10,6 +10,7 @@ import torch
 from torch import Tensor, optim
 
 from solvent.ml.capture.initial import Normal
+from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.trace.standard_step import capture_task
 from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.executor import Executor
@@ -96,7 +97,7 @@ class _Cut(long_rows.Model):
 
 
 @cache
-def language_plan(lengths: tuple[int, ...] = (12, 7, 3)) -> Planned:
+def language_plan(lengths: tuple[int, ...] = (12, 7, 3), accumulates: bool = False) -> Planned:
     """Return the training of a decoder with dropout, whose programs read so many tokens of each row."""
     torch.manual_seed(4)
     model = _Cut("dropout", layers=1)
@@ -110,7 +111,8 @@ def language_plan(lengths: tuple[int, ...] = (12, 7, 3)) -> Planned:
             optim.AdamW(list(model.parameters())[1:], lr=0.01),
             data.layout,
             batch_size=2,
-            steps=len(ORDER),
+            steps=len(ORDER) // 3 if accumulates else len(ORDER),
+            micro_steps=MicroSteps.of([[1 / 3] * 3] * 2) if accumulates else None,
             preprocess=lambda x: x,
             clip_norm=1.0,
             initial={name: Normal(0.0, 1.0) for name, _ in model.named_parameters()},

@@ -10,14 +10,16 @@ import pytest
 
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.replay import Inputs, StepRunner
-from solvent.ml.workers.cluster.split import CannotSpread, split_step
+from solvent.ml.workers.cluster.split import CannotSpread, split_step, split_steps
 from solvent.ml.workers.cluster.split_costs import prepare_split
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.job import DataSource, Field
 from solvent.runtime.vm.opcodes import Opcode
 from solvent.runtime.vm.operators_map import CODES
+from solvent.runtime.vm.plan import StepPrograms, join_programs
 from solvent.runtime.vm.program import MAX_EXACT_INPUTS, Named, Program
+from tests.ml.exact.step_plans import language_plan
 from tests.ml.workers.cluster.split_steps import assert_same_bits
 from tests.runtime.dispute.toy import Builder, bits
 
@@ -37,7 +39,7 @@ def finish(at: Builder, state: dict[str, int], metrics: dict[str, int]) -> Check
     return check_program(Program(1, tuple(at.inputs), tuple(at.nodes), *named))
 
 
-def open_runner(program: CheckedProgram, table: np.ndarray) -> StepRunner:
+def open_runner(program: StepPrograms | CheckedProgram, table: np.ndarray) -> StepRunner:
     samples = np.random.default_rng(0).uniform(-1, 1, (16, 2)).astype("<f4")
     data = DataSource(bytes(32), len(samples), (Field("x", "f32", (2,)),), bytes(32), 2)
     job = replace(standalone_job(program, SCALARS), data=data, scalar_rows=len(table), seed=5)
@@ -179,3 +181,39 @@ def test_accumulators_that_trade_places_keep_their_bits() -> None:
     start = {name: np.full(SHAPE, number, "<f4") for number, name in enumerate("abw", 1)}
     ends = [0, 0, 0, 1, 1, 0, 0, 1]
     assert_same_bits(open_runner(program, np.array([ends, ends]).T), start)
+
+
+def build_scaled(scale: str, gate: int = 1) -> CheckedProgram:
+    """Return a step like `build_accumulation`, whose gradient is also multiplied by a frozen tensor or by itself."""
+    at = Builder()
+    frozen, total, weight = (at.input("state", name, "f32", *SHAPE) for name in ("frozen", "sum", "w"))
+    batch = at.input("batch", "x", "f32", *SHAPE)
+    flags = [at.input("scalar", name, "f32") for name in SCALARS]
+    gradient = at.node("matmul", batch, weight, attributes=(0, 0))
+    if scale == "frozen":
+        gradient = at.node("mul", gradient, frozen)
+    if scale == "after":  # two gradients, and so another update
+        total = at.node("mul", total, at.node("abs", gradient))
+    total = at.node("add", total, gradient)
+    updated = select(at, flags[gate], at.node("sub", weight, total), weight)
+    return finish(at, {"frozen": frozen, "sum": total, "w": updated}, {})
+
+
+def test_programs_that_read_other_inputs_and_have_other_gradients_keep_their_bits() -> None:
+    steps = join_programs([build_scaled(scale) for scale in ("", "frozen", "after")], bytes([0, 1, 2, 2, 1]))
+    ends = [0, 0, 1, 0, 1, 0, 0, 1, 0, 0, 1]
+    start = {name: np.random.default_rng(0).uniform(-1, 1, SHAPE).astype("<f4") for name in ("frozen", "sum", "w")}
+    assert_same_bits(open_runner(steps, np.array([ends, ends]).T), start, reload_at=6)
+    assert [len(split.gradients) for split in split_steps(steps)] == [1, 1, 2]
+
+
+def test_programs_with_different_gates_are_refused() -> None:
+    with pytest.raises(CannotSpread, match="do not all change the same tensors"):
+        split_steps(join_programs([build_scaled("", gate) for gate in (0, 1)], b"\0\1"))
+
+
+@pytest.mark.extended
+def test_rows_of_three_lengths_keep_their_bits_and_share_one_optimizer() -> None:
+    plan = language_plan(accumulates=True)
+    assert_same_bits(plan.runner(), plan.start)
+    assert len({(split.update.root, split.accumulate.root) for split in split_steps(plan.steps)}) == 1
