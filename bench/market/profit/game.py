@@ -206,8 +206,14 @@ class Game:
         return all(job != task_id for _, job in workers.LOCKS.keys(state))
 
     def _run_to_end(self) -> None:
-        week = self.rules.disputes.parameters(self.market.state).clock_blocks
-        self._run(self._is_over, MAX_BLOCKS + MAX_WEEKS * week)
+        """Play until every task has ended, or should have. An upgrade can lengthen the week meanwhile."""
+        began = self.market.number
+        while not self._is_over():
+            week = self.rules.disputes.parameters(self.market.state).clock_blocks
+            blocks_left = began + MAX_BLOCKS + MAX_WEEKS * week - self.market.number
+            if blocks_left <= 0:
+                return
+            self._run(self._is_over, blocks_left)
 
     def _run(self, until: Callable[[], bool], blocks: int) -> None:
         end = self.market.number + blocks
