@@ -23,6 +23,7 @@ from solvent.ml.training.bundle import (
     Bundle,
     BundleRecord,
 )
+from solvent.ml.training.program_limit import ProgramLimit, get_program_limit, limiting_programs
 from solvent.ml.turns import taking_turn
 
 
@@ -47,6 +48,7 @@ def compile_task(
     :param may_compare: is asked before the comparison. If it says no, the bundle has the cheapest form of the program,
         which nothing has confirmed, so it may only be priced.
     """
+    config = _within_limit(config, ProgramLimit.SHARDS if shards > 1 else get_program_limit())
     while True:  # see `solvent.ml.capture.batches.plain_numbers`
         try:
             with restoring_on_error(list_step_objects(config)):
@@ -57,6 +59,15 @@ def compile_task(
             config = config.fix_numbers(config, refusal)
 
 
+def _within_limit(config: TrainingConfig, limit: ProgramLimit) -> TrainingConfig:
+    """Arrange a training's batches again if that was done before its limit was known. Raises `TooManyShapes`."""
+    if config.arrangement is None or config.arrangement.is_within(limit):
+        return config
+    assert config.rearrange is not None
+    with limiting_programs(limit):
+        return config.rearrange(config)
+
+
 def _run_stages(
     config: TrainingConfig, folder: Path, shards: int, caches_weights: bool, may_compare: Callable[[BundleRecord], bool]
 ) -> Bundle:
@@ -65,7 +76,7 @@ def _run_stages(
         with noting_checkpointing(compilation):
             bind_step(compilation)
 
-            # 2. Trace. The step becomes an ATen graph, which is lowered to Solvent's operators.
+            # 2. Trace. For each shape, the step becomes an ATen graph, which is lowered to Solvent's operators.
             trace_step(compilation)
 
         # 3. Passes. They rewrite the programs, and add cheaper forms of the training program.

@@ -114,6 +114,8 @@ class TrainingConfig:
     """The call of a library's trainer that the training replaces, such as ``trainer.train()``."""
     fix_numbers: Callable[[TrainingConfig, SolventError], TrainingConfig] | None = None
     """Returns a refused training with its batches' constant numbers as Python values, or raises the refusal."""
+    rearrange: Callable[[TrainingConfig], TrainingConfig] | None = None
+    """Returns a training whose recorded batches are arranged again, under the present `ProgramLimit`."""
     may_stop: bool = False
     """Whether a trainer that is only compared with a folder may stop early, or keep an earlier checkpoint."""
     has_reports: bool = False

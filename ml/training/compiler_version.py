@@ -4,7 +4,7 @@ Within one version, a call that differs from a paid task is another training. Ac
 the call asks before it pays, and `solvent verify` doubts a folder instead of refuting it.
 """
 
-CURRENT = 4
+CURRENT = 5
 """Raise this if a change of the compiler, of reading data, or of a default gives the same script other samples,
 programs, steps, stops or terms."""
 KEEPS_WEIGHTS = 4

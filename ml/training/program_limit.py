@@ -24,16 +24,22 @@ class ProgramLimit(StrEnum):
     NONE = "none"
     PRIVATE = "private"
     """Only short batches get programs: the order of the programs is public, and would show the sequences' lengths."""
+    LOCAL_LAYERS = "local-layers"
+    """Only short batches get programs: the layers that run locally take all samples at one length."""
     SHARDS = "shards"
     """Shards draw their own batches from the stored rows, with one program."""
     TOLERANT = "tolerant"
     OLD_RUNTIME = "old-runtime"
     """The network's runtime is older than step plans."""
 
-    @property
-    def max_programs(self) -> int:
-        """The most shapes that the recorded batches may keep."""
-        return 1 if self in (ProgramLimit.TOLERANT, ProgramLimit.OLD_RUNTIME) else MAX_PROGRAMS
+    def allows(self, shape_count: int, length_count: int) -> bool:
+        """Return whether recorded batches may keep so many shapes, among whose rows are so many lengths."""
+        if length_count > self.max_lengths:
+            return False
+        if self is ProgramLimit.SHARDS:  # they make full batches of the rows
+            return True
+        has_plan = self in (ProgramLimit.NONE, ProgramLimit.PRIVATE, ProgramLimit.LOCAL_LAYERS)
+        return shape_count <= (MAX_PROGRAMS if has_plan else 1)
 
     @property
     def max_lengths(self) -> int:
@@ -49,6 +55,7 @@ class ProgramLimit(StrEnum):
 _REASONS = {
     ProgramLimit.NONE: f"a task has step programs for at most {MAX_PROGRAMS} shapes",
     ProgramLimit.PRIVATE: f"a private task has step programs for one length, and at most {MAX_PROGRAMS} batch sizes",
+    ProgramLimit.LOCAL_LAYERS: f"FEATURES and MAPPED allow one length, and at most {MAX_PROGRAMS} batch sizes",
     ProgramLimit.SHARDS: "shards have a step program for only one shape",
     ProgramLimit.TOLERANT: "tolerant mode has a step program for only one shape",
     ProgramLimit.OLD_RUNTIME: "this network's runtime takes a step program for only one shape",

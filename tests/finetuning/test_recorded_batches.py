@@ -142,7 +142,7 @@ def test_preference_pairs_stay_together(tmp_path):
     assert len(train(tmp_path, llama(), prefer, updates).steps) == 5, "3 pairs are 2 and 1"
 
 
-def test_in_batch_negatives_are_padded_exactly_and_a_short_batch_is_named():
+def test_in_batch_negatives_are_padded_exactly_and_a_short_batch_keeps_its_rows():
     def contrast(model, batch):
         first, second = (model(batch[f"{x}_input_ids"], batch[f"{x}_attention_mask"])[0][:, 0] for x in "ab")
         return nn.functional.cross_entropy(first @ second.T, torch.arange(len(first)))
@@ -153,8 +153,9 @@ def test_in_batch_negatives_are_padded_exactly_and_a_short_batch_is_named():
 
     model = BertModel(BERT)
     config = from_recording(record(group(pair, 4, 1)), model, contrast, torch.optim.SGD(model.parameters()))
-    assert config.arrangement.inexact == {3}
-    assert ["not a mean or a sum over single rows" in note for note in config.arrangement.notes] == [True]
+    arranged = config.arrangement
+    assert (arranged.shape_of_step.tolist(), arranged.length_count) == ([0, 0, 0, 1], 1)
+    assert (arranged.inexact, arranged.notes) == (set(), ())
 
 
 @pytest.mark.usefixtures("library_warnings", "elsewhere")

@@ -69,6 +69,8 @@ def share(build_loss: Callable[[Any], Any]) -> Callable[[Any], Any]:
 
 RECIPES: dict[str, Callable[[], Any]] = {
     "cached": lambda: build(CACHED, TRIPLETS),
+    "in-batch negatives with a short last batch": lambda: build(RANKING, PAIRS.select(range(7))),
+    "cached with a short last batch": lambda: build(CACHED, PAIRS.select(range(7))),
     "cached by tokens": lambda: build(partial(CACHED, mini_batch_num_tokens=16)),
     "cached symmetric": lambda: build(partial(losses.CachedMultipleNegativesSymmetricRankingLoss, mini_batch_size=3)),
     "cached matryoshka": lambda: build(lambda model: losses.MatryoshkaLoss(model, CACHED(model), [64, 16], [1, 0.5])),
@@ -88,7 +90,7 @@ RECIPES: dict[str, Callable[[], Any]] = {
     "datasets with one loss": lambda: build(RANKING, {"a": PAIRS, "b": RENAMED}),
     "datasets that share a loss": lambda: build(share(CACHED), {"a": PAIRS, "b": RENAMED}),
 }
-QUICK = ["reranker", "datasets that share a loss"]
+QUICK = ["reranker", "datasets that share a loss", "in-batch negatives with a short last batch"]
 
 
 @pytest.mark.parametrize(

@@ -1,11 +1,12 @@
-"""`Arrangement`: a recording as the steps of a program, whose batches all have one shape.
+"""`Arrangement`: a recording as the steps of a task, whose batches are all stored in one shape.
 
 A task always shuffles its samples. A recording's are stored in the inverse of the one order that its task uses, so each
-step reads the batch that was recorded for it.
+step reads the batch that was recorded for it. A smaller batch has a program that slices the stored one.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -13,6 +14,8 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from solvent.ml.capture.batches.step_shapes import StepShape, extend
+from solvent.ml.capture.graph.builder import Shape
 from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.user_step.objective import Argument, Objective
 from solvent.ml.progress import stage
@@ -21,6 +24,7 @@ from solvent.ml.samples.sample_fields import Array, build_fields
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.job import epoch_order
 from solvent.ml.training.large_arrays import allocate_array
+from solvent.ml.training.program_limit import ProgramLimit
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime.vm.job import DataSource
 
@@ -62,6 +66,12 @@ class Arrangement:
     batch_size: int
     order: Array
     """The samples in the order in which steps read them."""
+    shapes: tuple[StepShape, ...]
+    """The shapes of the steps, the largest first. Each has a program."""
+    shape_of_step: Array
+    """For each step, its index in ``shapes``."""
+    length_count: int = 1
+    """How many ``shapes`` there are if the number of rows is disregarded."""
     scalars: frozenset[str] = frozenset()
     """The fields that are one number per batch, which each of its samples repeats."""
     is_whole: bool = False
@@ -88,9 +98,29 @@ class Arrangement:
     """The loss of a model and a batch of the ``trials``."""
 
     def batch(self, step: int) -> dict[str, Array]:
-        """Return the batch of a step, as the program reads it."""
+        """Return the batch of a step, as it is stored."""
         rows = self.order[step * self.batch_size : (step + 1) * self.batch_size]
         return {name: array[rows] for name, array in self.data.fields.items()}
+
+    def list_rows(self, shape: StepShape) -> Array:
+        """Return the samples that the steps of a shape read, in order."""
+        is_own = self.shape_of_step == self.shapes.index(shape)
+        return self.order.reshape(-1, self.batch_size)[is_own, : shape.rows].reshape(-1)
+
+    def list_read_shapes(self, name: str) -> list[tuple[Shape, int]]:
+        """Return the shapes in which a field is read, each with its number of steps."""
+        stored = self.data.fields[name].shape[1:]
+        counts = np.bincount(self.shape_of_step).tolist()
+        read = [(shape.rows, *shape.lengths.get(name, stored)) for shape in self.shapes]
+        return list(zip(read, counts, strict=True))
+
+    def count_positions(self, name: str) -> int:
+        """Return the elements of a field that all steps read."""
+        return sum(math.prod(shape) * count for shape, count in self.list_read_shapes(name))
+
+    def is_within(self, limit: ProgramLimit) -> bool:
+        """Return whether a task under this limit can have the steps' shapes."""
+        return limit.allows(len(self.shapes), self.length_count)
 
 
 def describe_changes(changes: Collection[Change]) -> tuple[str, str]:
@@ -126,28 +156,30 @@ def take_rows(fields: Fields, rows: Sequence[int] | Array) -> dict[str, Array]:
 
 
 def store(recording: Recording, updates: Sequence[Sequence[Step]]) -> Arrangement:
-    """Store the steps of each update, whose batches have one shape. Raises `DataMalformed`."""
+    """Store the steps of each update, all at the largest shape. Raises `DataMalformed`."""
     weights_by_update = [[weight for weight, _ in update] for update in updates]
     steps = MicroSteps.of(weights_by_update, is_recorded=True)
     makers = [make for update in updates for _, make in update]
-    first = makers[0]()
-    sizes = {len(array) for array in first.values() if array.ndim}
-    is_whole = len(sizes) != 1
-    size = 1 if is_whole else sizes.pop()
-    scalars = frozenset(name for name, array in first.items() if not array.ndim)
+    layouts, shape_of_step = _list_layouts(makers)
+    largest = {name: tuple(map(max, zip(*(own[name] for own in layouts), strict=True))) for name in layouts[0]}
+    is_whole = any(len({shape[0] for shape in layout.values() if shape}) != 1 for layout in layouts)
+    scalars = frozenset(name for name, shape in largest.items() if not shape)
+    shapes = tuple(_as_step_shape(layout, largest, is_whole) for layout in layouts)
+    size = max(shape.rows for shape in shapes)
 
     def as_samples(fields: Fields) -> Dataset:
         rows = {}
         for name, array in fields.items():
+            extended = extend(array, largest[name])
             if name in scalars:
                 rows[name] = array.repeat(size)
             elif is_whole:
-                rows[name] = array[None]
+                rows[name] = extended[None]
             else:
-                rows[name] = array
+                rows[name] = extended
         return build_fields(rows, of_torch=True)
 
-    sample = as_samples(first)
+    sample = as_samples(makers[0]())
     count = len(steps) * size
     order = epoch_order(DataSource(RECORDED_ORDER, count, (), RECORDED_ORDER, size), 0)
     stored = {name: allocate_array((count, *array.shape[1:]), array.dtype) for name, array in sample.fields.items()}
@@ -157,7 +189,24 @@ def store(recording: Recording, updates: Sequence[Sequence[Step]]) -> Arrangemen
             for name, array in as_samples(make()).fields.items():
                 stored[name][indices] = array
             advance(step + 1)
-    return Arrangement(recording, steps, Dataset(stored, sample.types), size, order, scalars, is_whole)
+    data = Dataset(stored, sample.types)
+    length_count = len({tuple(layout[name][1:] for name in largest) for layout in layouts})
+    return Arrangement(recording, steps, data, size, order, shapes, shape_of_step, length_count, scalars, is_whole)
+
+
+def _list_layouts(makers: Sequence[Callable[[], Fields]]) -> tuple[list[dict[str, Shape]], Array]:
+    """Return the different shapes of the steps' fields, the largest first, and the index of each step's."""
+    by_step = [tuple(sorted((name, array.shape) for name, array in make().items())) for make in makers]
+    layouts = sorted(set(by_step), key=lambda layout: (-sum(math.prod(shape) for _, shape in layout), layout))
+    indices = {layout: index for index, layout in enumerate(layouts)}
+    return [dict(layout) for layout in layouts], np.array([indices[layout] for layout in by_step])
+
+
+def _as_step_shape(layout: Mapping[str, Shape], largest: Mapping[str, Shape], is_whole: bool) -> StepShape:
+    if is_whole:
+        return StepShape(1, {name: shape for name, shape in layout.items() if shape != largest[name]})
+    rows = next(shape[0] for shape in layout.values() if shape)
+    return StepShape(rows, {name: shape[1:] for name, shape in layout.items() if shape[1:] != largest[name][1:]})
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,8 @@
-"""The choice of how a recording's batches get one shape: as they are, packed, or padded and filled."""
+"""The choice of the shapes in which a recording's batches train: their own, packed, or padded and filled.
+
+Padding and filling save programs, and are used wherever they are shown to change nothing. Otherwise a batch keeps its
+shape, as far as the task's `ProgramLimit` allows.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +19,7 @@ from solvent.ml.capture.batches.arrangement import (
     PACKING,
     Arrangement,
     Fields,
+    Step,
     Trial,
     count_elements,
     count_rows,
@@ -39,6 +44,7 @@ from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recording
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.datasets.errors import DataMalformed
+from solvent.ml.training.program_limit import ProgramLimit, TooManyShapes, get_program_limit
 
 NOTABLE = 0.25
 """The share of padding in samples of a fixed shape above which the price mentions it."""
@@ -50,6 +56,10 @@ ADVISED_QUANTILE = 0.95
 OUTLIERS = (
     "Every row is as long as the longest sequence, which costs about {ratio:.1f} times as much as your batches: a "
     "max_length of {advised:,} would cut at most {share:.0%} of them."
+)
+SHORT_BATCHES = (
+    "{count:,} of {total:,} batches have fewer than {size:,} rows, and other rows cannot fill them without changing "
+    "the training. So the steps have {shapes:,} shapes, but {reason}: leave short batches out with {remedy}"
 )
 SHARDS_SHUFFLE = "Shards draw their own batches from the samples that the loader gave: its order is not kept."
 SHARDS_REPEAT = (
@@ -71,7 +81,7 @@ def arrange(
     """Return the cheapest steps that train as a recording does. The user's objects are not changed.
 
     ``held_out`` batches must fit the shape too. ``int8`` matmuls favour longer steps. Raises `DataMalformed` if
-    the batches cannot have one shape.
+    the batches cannot be stored in one shape, and `TooManyShapes`.
     """
     batches = [batch.fields for batch in recording.batches]
     # Bounds that fit one shape stay: they are part of the samples by which a paid task is recognised.
@@ -106,7 +116,7 @@ def _note_outliers(arranged: Arrangement, model: nn.Module) -> Arrangement:
         return arranged
     cost = build_cost(model)
     shapes = [batch.fields[TOKENS].shape for batch in arranged.recording.batches]
-    arranged_cost = len(arranged.steps) * cost(arranged.batch_size, tokens.shape[1])
+    arranged_cost = sum(count * cost(*shape) for shape, count in arranged.list_read_shapes(TOKENS))
     recorded_cost = sum(cost(*shape) for shape in shapes)
     ratio = arranged_cost / recorded_cost
     lengths = [shape[-1] for shape in shapes]
@@ -186,38 +196,69 @@ def _run_trials(probe: Probe, trials: Mapping[int, Trial]) -> dict[int, Finding]
 
 
 def pad(recording: Recording, shapes: Mapping[str, Shape], probe: Probe | None, may_weigh: bool) -> Arrangement:
-    """Pad the fields to ``shapes``, and fill batches that have fewer rows. What changes the training gets a note."""
-    batches = [batch.fields for batch in recording.batches]
-    plan = plan_padding(batches, shapes, probe, may_weigh)
-    updates, changes = list_steps(recording, plan, probe)
+    """Pad the fields to ``shapes``, and fill short batches, unless that changes the training and can be avoided.
 
-    effects = PaddingEffects(recording, plan, changes, probe)
-    all_trials: tuple[Trial, ...] = ()
-    if probe:
-        trials = build_trials(probe, updates, changes.list_by_update())
-        effects.add_findings(probe, trials, _run_trials(probe, trials))
-        all_trials = (*trials.values(), *probe.passed)
+    A change that remains gets a note. Raises `TooManyShapes`.
+    """
+    batches = [batch.fields for batch in recording.batches]
+    limit = get_program_limit()
+    plan = plan_padding(batches, shapes, probe, may_weigh)
+    _require_programs(batches, plan, limit)
+    while True:
+        updates, effects, trials = _try_plan(recording, plan, probe, limit)
+        plans = (plan.without(change) for change in effects.list_inexact_changes())
+        better = next((other for other in plans if limit.allows(*other.count_shapes(batches))), None)
+        if better is None:
+            break
+        plan = better
 
     arranged = store(recording, updates)
     return replace(
         arranged,
         as_samples=plan.padding.apply,
-        padding=_measure_padding(batches, plan, len(arranged.steps)),
+        padding=_measure_padding(batches, plan, updates, arranged.shape_of_step),
         notes=effects.list_notes(),
         padding_note=effects.describe_padding(),
         refusals=effects.list_refusals(),
         inexact=effects.inexact,
         difference=effects.describe_difference(),
-        trials=all_trials,
+        trials=trials,
     )
 
 
-def _measure_padding(batches: Sequence[Fields], plan: PaddingPlan, steps: int) -> float:
-    """Return the share of the positions of so many ``steps`` that the recorded batches do not use."""
+def _require_programs(batches: Sequence[Fields], plan: PaddingPlan, limit: ProgramLimit) -> None:
+    """Raise `TooManyShapes` unless each short batch that a plan cannot fill may have its program."""
+    counts = plan.count_shapes(batches)
+    if limit.allows(*counts):
+        return
+    short = [fields for fields in batches if count_rows(fields) < plan.batch_size and not plan.find_filling(fields)]
+    sizes = {"count": len(short), "total": len(batches), "size": plan.batch_size, "shapes": counts[0]}
+    remedy = DROP_LAST if counts[0] == 2 else f"{DROP_LAST}, or let the sampler make batches of one size"
+    raise TooManyShapes(SHORT_BATCHES.format(reason=limit.reason, remedy=remedy, **sizes))
+
+
+def _try_plan(
+    recording: Recording, plan: PaddingPlan, probe: Probe | None, limit: ProgramLimit
+) -> tuple[list[list[Step]], PaddingEffects, tuple[Trial, ...]]:
+    """Return the steps of a plan, what they do to the training, and the trials that show it."""
+    updates, changes = list_steps(recording, plan)
+    effects = PaddingEffects(recording, plan, changes, probe, limit)
+    if probe is None:
+        return updates, effects, ()
+    trials = build_trials(probe, updates, changes.list_by_update())
+    effects.add_findings(probe, trials, _run_trials(probe, trials))
+    return updates, effects, (*trials.values(), *filter(plan.makes_changes_of, probe.passed))
+
+
+def _measure_padding(
+    batches: Sequence[Fields], plan: PaddingPlan, updates: Sequence[Sequence[Step]], shape_of_step: np.ndarray
+) -> float:
+    """Return the share of the steps' positions that the recorded batches do not use."""
     used = sum(measure_tokens(fields, plan.shapes)[0] for fields in batches)
-    full = next(fields for fields in batches if count_rows(fields) == plan.batch_size)
-    _, positions_per_step = measure_tokens(plan.padding.apply(full), plan.shapes)
-    return 1 - used / max(1, steps * positions_per_step)
+    makers = [make for update in updates for _, make in update]
+    _, first_steps, counts = np.unique(shape_of_step, return_index=True, return_counts=True)
+    positions = [measure_tokens(makers[step](), plan.shapes)[1] for step in first_steps]
+    return 1 - used / max(1, int(np.dot(positions, counts)))
 
 
 def describe_batches(arranged: Arrangement | None, data: Dataset, skips_padding: bool = False) -> tuple[float, str]:
@@ -234,13 +275,21 @@ def describe_batches(arranged: Arrangement | None, data: Dataset, skips_padding:
     shown_size = f"{size / 1e6:,.1f} MB" if size >= 1e5 else f"{size / 1e3:,.1f} kB"
     note = "Trains on the recorded batches, in order"
     if arranged.is_packed:
-        note += f", packed into rows of {data.fields[TOKENS].shape[1]:,} tokens"
+        lengths = sorted(shape[1] for shape, _ in arranged.list_read_shapes(TOKENS))
+        note += f", packed into rows of {_list_alternatives(lengths)} tokens"
+    elif len(arranged.shapes) > 1:
+        note += f", with a step program for each of their {len(arranged.shapes)} shapes"
     note += f": {shown_size} of data, {arranged.padding:.0%} padding."
     notes = list(arranged.notes)
     if skips_padding:  # long outliers then cost little
         about_outliers = OUTLIERS.partition("{")[0]
         notes = [line for line in notes if not line.startswith(about_outliers)]
     return arranged.padding, " ".join([note, *notes])
+
+
+def _list_alternatives(numbers: Sequence[int]) -> str:
+    *others, last = (f"{number:,}" for number in numbers)
+    return f"{', '.join(others)} or {last}" if others else last
 
 
 def describe_shards(arranged: Arrangement) -> str:

@@ -19,19 +19,17 @@ from solvent.ml.capture.batches.arrangement import (
     describe_changes,
     show_gap,
 )
+from solvent.ml.capture.batches.packing import TOKENS
 from solvent.ml.capture.batches.padding import Padding
 from solvent.ml.capture.batches.padding_plan import ChangedUpdates, PaddingPlan
 from solvent.ml.capture.batches.probe import Probe
 from solvent.ml.capture.batches.trials import Finding, run_trial
 from solvent.ml.samples.recording import Recording
+from solvent.ml.training.program_limit import ProgramLimit
 
 PADDED = (
     "{names} padded to the longest of all batches, which {effect}: make the model ignore padding, as with an attention "
     "mask, or pad all batches to one length."
-)
-BORROWED = (
-    "{count:,} of {total:,} batches have fewer than {size:,} rows, and are filled with rows of another batch, because "
-    f"{{reason}}; {DROP_LAST} leaves them out."
 )
 REPEATED = (
     "{count:,} of {total:,} batches have fewer than {size:,} rows, which are repeated: the gradients are the same, but "
@@ -45,6 +43,8 @@ BUFFERED = (
     "{count:,} of {total:,} batches have fewer than {size:,} rows, and filling them may change the buffer {name}, "
     f"which the model writes to; {DROP_LAST} leaves them out."
 )
+KEPT_SHAPES = "The batches cannot keep their {count:,} shapes, because {reason}."
+FEWER_LENGTHS = "The pad_to_multiple_of of a tokenizer or a collator makes them fewer."
 DIFFERS = "This training {verb} from PyTorch's in {count:,} of {total:,} updates, because of {causes}."
 GAP = "In trials at your weights or perturbed ones, that changes an update's gradient by up to {}."
 FEW_VALUES = 16
@@ -54,15 +54,18 @@ FEW_VALUES = 16
 class PaddingEffects:
     """What a `PaddingPlan` does to a training. Mutable: `add_findings` completes it."""
 
-    def __init__(self, recording: Recording, plan: PaddingPlan, changes: ChangedUpdates, probe: Probe | None) -> None:
+    def __init__(
+        self, recording: Recording, plan: PaddingPlan, changes: ChangedUpdates, probe: Probe | None, limit: ProgramLimit
+    ) -> None:
         self._recording = recording
+        self._limit = limit
         self._plan = plan
         self._changes = changes
         self._probe = probe
         # The updates that each change is taken to make wrong.
         self._wrong = {
             PADDING: set[int]() if plan.is_padding_checked else set(changes.padded),
-            FILLING: set(changes.borrowed),
+            FILLING: set[int](),
         }
         # The changes that were right where they were chosen, but may be wrong in any update that has them.
         self._doubted = set(plan.doubted)
@@ -108,6 +111,10 @@ class PaddingEffects:
         """The updates that differ from PyTorch's, or may."""
         return frozenset(self._find_inexact(PADDING) | self._find_inexact(FILLING))
 
+    def list_inexact_changes(self) -> list[Change]:
+        """Return the changes that make an update `inexact`."""
+        return [change for change in (FILLING, PADDING) if self._find_inexact(change)]
+
     def _find_inexact(self, change: Change) -> set[int]:
         if change not in self._doubted:
             return self._wrong[change]
@@ -118,7 +125,7 @@ class PaddingEffects:
         """Say how many updates are `inexact`, why, and by how much."""
         if not self.inexact:
             return ""
-        causes, _ = describe_changes([change for change in (PADDING, FILLING) if self._find_inexact(change)])
+        causes, _ = describe_changes(self.list_inexact_changes())
         is_shown = bool(self._wrong[FILLING] or (self._wrong[PADDING] and self._probe))
         verb = "differs" if is_shown and not self._doubted else "may differ"
         total = len(self._recording.updates)
@@ -127,13 +134,13 @@ class PaddingEffects:
 
     def list_notes(self) -> tuple[str, ...]:
         """Return a note for each cause of a difference, which says what would remove it."""
-        return tuple(filter(None, [self.describe_padding(), self._describe_borrowing(), self._filling_note]))
+        return tuple(filter(None, [self.describe_padding(), self._filling_note]))
 
     def list_refusals(self) -> tuple[str, ...]:
         """Return those of `list_notes` whose cause changes gradients or outputs, or could not be checked."""
         padding = self.describe_padding() if self._changes.padded else ""
         filling = self._filling_note if self._is_filling_refused else ""
-        return tuple(filter(None, [padding, self._describe_borrowing(), filling]))
+        return tuple(filter(None, [padding, filling]))
 
     def describe_padding(self) -> str:
         """Return the note on padding; empty if it changes nothing."""
@@ -147,21 +154,21 @@ class PaddingEffects:
         else:
             effect = "may change the loss"
         verb = "are" if len(plan.shapes) > 1 else "is"
-        return PADDED.format(names=f"{', '.join(plan.shapes)} {verb}", effect=effect)
+        sentences = [PADDED.format(names=f"{', '.join(plan.shapes)} {verb}", effect=effect)]
+        if obstacle := self._describe_limit(PADDING):
+            is_advisable = self._limit is ProgramLimit.NONE and any(name.endswith(TOKENS) for name in plan.shapes)
+            sentences += [obstacle, FEWER_LENGTHS] if is_advisable else [obstacle]
+        return " ".join(sentences)
 
-    def _describe_borrowing(self) -> str:
-        if not self._changes.borrowed:
-            return ""
-        reason = "a step has one shape"
-        if self._probe and self._plan.may_weigh:
-            reason = "the loss is not a mean or a sum over single rows"
-            if _list_running_norms(self._probe.model):
-                reason += " (batch norm mixes them)"
-        return self._describe_short(BORROWED, self._changes.borrowed, reason=reason)
+    def _describe_limit(self, change: Change) -> str:
+        """Say why the task cannot do without a change; empty if the limit on its programs is not the reason."""
+        counts = self._plan.without(change).count_shapes([batch.fields for batch in self._recording.batches])
+        return "" if self._limit.allows(*counts) else KEPT_SHAPES.format(count=counts[0], reason=self._limit.reason)
 
     def _describe_short(self, template: str, short: Sequence[int], **details: str) -> str:
         total = len(self._recording.batches)
-        return template.format(count=len(short), total=total, size=self._plan.batch_size, **details)
+        note = template.format(count=len(short), total=total, size=self._plan.batch_size, **details)
+        return f"{note} {self._describe_limit(FILLING)}".strip()
 
 
 def _is_filling_right(probe: Probe, trial: Trial, padding: Padding) -> bool:

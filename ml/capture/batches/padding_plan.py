@@ -1,9 +1,9 @@
-"""Choosing how a recording's batches are padded and filled to one shape, and listing the steps that result."""
+"""Choosing how a recording's batches are padded and filled, and listing the steps that result."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TypeVar
 
@@ -13,11 +13,12 @@ from solvent.ml.capture.batches.arrangement import (
     Change,
     Fields,
     Step,
+    Trial,
     count_elements,
     count_rows,
 )
 from solvent.ml.capture.batches.padding import Padding, choose_padding, observe_padding
-from solvent.ml.capture.batches.partial_batches import Filling, borrow_rows, choose_filling, should_ignore_borrowed
+from solvent.ml.capture.batches.partial_batches import Filling, choose_filling
 from solvent.ml.capture.batches.probe import Probe
 from solvent.ml.capture.graph.builder import Shape
 from solvent.ml.samples.recording import Recording
@@ -35,11 +36,35 @@ class PaddingPlan:
     is_padding_checked: bool
     """Whether a probe has confirmed the padding. If not, it is only what the batches suggest."""
     fillings: Mapping[tuple[bool, bool], Filling | None]
-    """The filling for each `_kind` of short batch."""
-    may_weigh: bool
-    """Whether an update may consist of several weighted steps."""
+    """The filling for each `_kind` of short batch. Without one, a batch keeps its rows."""
     doubted: frozenset[Change]
     """The changes that are right at the present weights, but not at all others."""
+
+    def without(self, change: Change) -> PaddingPlan:
+        """Return the plan in which batches keep their lengths, or their rows."""
+        doubted = self.doubted - {change}
+        if change == PADDING:
+            return replace(self, shapes={}, padding=Padding({}, {}), doubted=doubted)
+        return replace(self, fillings={}, doubted=doubted)
+
+    def makes_changes_of(self, trial: Trial) -> bool:
+        """Return whether a trial is of changes that this plan has not done `without`."""
+        lacks_padding = PADDING in trial.changes and not self.shapes
+        return not lacks_padding and not (FILLING in trial.changes and not self.fillings)
+
+    def find_filling(self, fields: Fields) -> Filling | None:
+        """Return how a batch is filled; None if it keeps its rows."""
+        rows = count_rows(fields)
+        return None if rows == self.batch_size else self.fillings.get(_kind(rows, self.batch_size))
+
+    def count_shapes(self, batches: Sequence[Fields]) -> tuple[int, int]:
+        """Return how many shapes the steps of these batches have, and how many if their rows are not counted."""
+        shapes = set()
+        for fields in batches:
+            rows = self.batch_size if self.find_filling(fields) else count_rows(fields)
+            lengths = frozenset((name, self.shapes.get(name, array.shape[1:])) for name, array in fields.items())
+            shapes.add((rows, lengths))
+        return len(shapes), len({lengths for _, lengths in shapes})
 
 
 @dataclass
@@ -48,12 +73,11 @@ class ChangedUpdates:
 
     padded: list[int] = field(default_factory=list)
     filled: list[int] = field(default_factory=list)
-    borrowed: list[int] = field(default_factory=list)
 
     def list_by_update(self) -> dict[int, frozenset[Change]]:
         """Return the changes of each update that has any."""
         changes: dict[int, frozenset[Change]] = {}
-        for change, numbers in ((PADDING, self.padded), (FILLING, self.filled + self.borrowed)):
+        for change, numbers in ((PADDING, self.padded), (FILLING, self.filled)):
             for number in numbers:
                 changes[number] = changes.get(number, frozenset()) | {change}
         return changes
@@ -77,7 +101,7 @@ def plan_padding(
         fillings, is_doubted = _choose_fillings(batches, size, probe, may_weigh)
         if is_doubted:
             doubted.add(FILLING)
-    return PaddingPlan(shapes, size, padding, bool(checked_padding), fillings, may_weigh, frozenset(doubted))
+    return PaddingPlan(shapes, size, padding, bool(checked_padding), fillings, frozenset(doubted))
 
 
 def _choose_form(choose: Callable[[Probe], Form | None], probe: Probe) -> tuple[Form | None, bool]:
@@ -112,31 +136,19 @@ def _kind(rows: int, size: int) -> tuple[bool, bool]:
     return size % rows == 0, rows % 2 == 0
 
 
-def list_steps(recording: Recording, plan: PaddingPlan, probe: Probe | None) -> tuple[list[list[Step]], ChangedUpdates]:
-    """Return the steps of each update. A short batch without a filling borrows rows of the latest full one."""
-    size = plan.batch_size
+def list_steps(recording: Recording, plan: PaddingPlan) -> tuple[list[list[Step]], ChangedUpdates]:
+    """Return the steps of each update, and which updates are changed."""
     padding = plan.padding
-    latest_full = next(batch.fields for batch in recording.batches if count_rows(batch.fields) == size)
-    ignores_borrowed = False
     updates: list[list[Step]] = []
     changes = ChangedUpdates()
     for number, update in enumerate(recording.updates):
         update_steps: list[Step] = []
         for batch in update.batches:
             fields = batch.fields
-            rows = count_rows(fields)
-            steps: list[Step]
-            if rows == size:
-                latest_full = fields
-                steps = [(1.0, partial(dict, fields))]
-            elif filling := plan.fillings.get(_kind(rows, size)):
-                steps = filling.apply(fields, size)
+            steps: list[Step] = [(1.0, partial(dict, fields))]
+            if filling := plan.find_filling(fields):
+                steps = filling.apply(fields, plan.batch_size)
                 changes.filled.append(number)
-            else:
-                if probe and not changes.borrowed:
-                    ignores_borrowed = should_ignore_borrowed(padding.apply(fields), padding.apply(latest_full), probe)
-                steps = [(1.0, partial(_borrow, padding, fields, latest_full, ignores_borrowed))]
-                changes.borrowed.append(number)
             update_steps += [(batch.weight * weight, partial(_padded, padding, make)) for weight, make in steps]
             if any(fields[name].shape[1:] != shape for name, shape in padding.shapes.items()):
                 changes.padded.append(number)
@@ -146,7 +158,3 @@ def list_steps(recording: Recording, plan: PaddingPlan, probe: Probe | None) -> 
 
 def _padded(padding: Padding, make: Callable[[], Fields]) -> Fields:
     return padding.apply(make())
-
-
-def _borrow(padding: Padding, short: Fields, full: Fields, is_ignored: bool) -> Fields:
-    return borrow_rows(padding.apply(short), padding.apply(full), is_ignored)

@@ -107,33 +107,3 @@ def _list_fillings(short: Fields, size: int) -> Iterator[Filling]:
     has_token_labels = MASK in short and "labels" in short and short["labels"].shape == short[MASK].shape
     if has_token_labels:
         yield Filling(is_ignored=True, is_masked=True)
-
-
-def should_ignore_borrowed(short: Fields, full: Fields, probe: Probe) -> bool:
-    """Return whether borrowed rows must lose their labels, because the loss divides by the batch's own count of them.
-
-    Such a count is a scalar field, as ``num_items_in_batch`` is. The rows of both batches have the same shape.
-    """
-    has_scalar = any(not array.ndim for array in short.values())
-    if not has_scalar or not any(is_labels(name, array) for name, array in short.items()):
-        return False
-    few = take_rows(short, range(min(count_rows(short), PROBED_ROWS // 2)))
-    more = take_rows(full, range(min(count_rows(full), PROBED_ROWS)))
-    measure = probe.at_present_weights().measure
-    wanted = measure(few)
-    labelled = measure(borrow_rows(few, more))
-    unlabelled = measure(borrow_rows(few, more, is_ignored=True))
-    if wanted is None or labelled is None or unlabelled is None:
-        return False
-    return bool(abs(unlabelled[0] - wanted[0]) < abs(labelled[0] - wanted[0]))
-
-
-def borrow_rows(short: Fields, full: Fields, is_ignored: bool = False) -> Fields:
-    """Fill a batch with the last rows of a full one, whose rows have the same shape, and optionally no labels."""
-    filled = dict(short)
-    for name, array in short.items():
-        if array.ndim:
-            filled[name] = np.concatenate([array, full[name][len(array) :]])
-        if is_ignored and is_labels(name, array):
-            filled[name][len(array) :] = IGNORED
-    return filled

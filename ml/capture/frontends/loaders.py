@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from itertools import chain
@@ -14,6 +15,7 @@ from solvent.ml.capture.batches.arrangement import Arrangement, BatchObjective, 
 from solvent.ml.capture.batches.fixed_shape import arrange, arrange_unchecked
 from solvent.ml.capture.batches.packing import without_cache
 from solvent.ml.capture.batches.plain_numbers import Numbers, choose_constants
+from solvent.ml.capture.batches.step_shapes import StepShape
 from solvent.ml.capture.config import (
     DEFAULT_BATCH_SIZE,
     CustomStep,
@@ -33,7 +35,13 @@ from solvent.ml.samples.sample_fields import build_fields
 from solvent.ml.samples.sources import TaskFileError, as_dataset, require_same_fields, split_source
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.large_arrays import GrowingArray
+from solvent.ml.training.program_limit import ProgramLimit, get_program_limit, limiting_programs
 from solvent.runtime.errors import SolventError
+
+NOT_SCORED = (
+    "The held-out samples are not scored: they would have to be padded to the shape of the largest batch, which may "
+    "change the model's outputs. Score the trained model in PyTorch."
+)
 
 
 @dataclass(frozen=True)
@@ -56,8 +64,17 @@ class Recorded:
 
     def configure(self, trainer: Supervised | CustomStep, **settings: Any) -> TrainingConfig:
         """Return the training on these batches. ``settings`` are further fields of `TrainingConfig`."""
+        return TrainingConfig(
+            steps=self.steps,
+            given=replace(self.given, loss=getattr(trainer, "loss", None)),
+            rearrange=lambda config: replace(config, **self._arrange(trainer, settings)),
+            **self._arrange(trainer, settings),
+            **settings,
+        )
+
+    def _arrange(self, trainer: Supervised | CustomStep, settings: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the fields of `TrainingConfig` that depend on how the batches are arranged."""
         fix_numbers = None
-        originals = replace(self.given, loss=getattr(trainer, "loss", None))
         held_out = self._list_held_out()
         if isinstance(trainer, CustomStep):
             arranged = arrange_unchecked(self.recording, held_out)
@@ -65,31 +82,35 @@ class Recorded:
             validate_built((trainer.model, trainer.loss, trainer.optimizer))
             model = unwrap(trainer.model)
             loss = _LossOfBatch(trainer, settings.get("preprocess"))
-            transforms_samples = any(settings.get(name) for name in ("features", "mapped", "preprocess"))
-            arranged = arrange(
-                self.recording,
-                model,
-                loss.fitted,
-                trainer.optimizer,
-                may_pack=trainer.loss is None and not transforms_samples,
-                held_out=held_out,
-                int8=settings.get("matmul") == "int8",
-            )
+            has_local_layers = any(settings.get(name) for name in ("features", "mapped"))
+            limit = get_program_limit()
+            if has_local_layers and limit is ProgramLimit.NONE:
+                limit = ProgramLimit.LOCAL_LAYERS
+            with limiting_programs(limit):
+                arranged = arrange(
+                    self.recording,
+                    model,
+                    loss.fitted,
+                    trainer.optimizer,
+                    may_pack=trainer.loss is None and not has_local_layers and not settings.get("preprocess"),
+                    held_out=held_out,
+                    int8=settings.get("matmul") == "int8",
+                )
             if arranged.is_packed or arranged.scalars or arranged.is_whole:
                 trainer = loss.bind(arranged)
                 fix_numbers = loss.fix_numbers
+        if not _can_score(arranged, held_out):
+            arranged = replace(arranged, notes=(*arranged.notes, NOT_SCORED))
+            held_out = []
         train, test = require_same_fields(arranged.data, _as_test(arranged, held_out))
-        return TrainingConfig(
-            trainer=trainer,
-            train=train,
-            test=test,
-            steps=self.steps,
-            batch_size=arranged.batch_size,
-            arrangement=arranged,
-            given=originals,
-            fix_numbers=fix_numbers,
-            **settings,
-        )
+        return {
+            "trainer": trainer,
+            "train": train,
+            "test": test,
+            "batch_size": arranged.batch_size,
+            "arrangement": arranged,
+            "fix_numbers": fix_numbers,
+        }
 
     def _list_held_out(self) -> list[Fields]:
         if isinstance(self.held_out, Recording):
@@ -169,6 +190,19 @@ class _LossOfBatch:
         data = build_fields(batch, of_torch=True)
         data, _ = fit_data(begin, data, data, len(data))
         return begin(data).objective.compute(model, as_tensors(data.fields))
+
+
+def _can_score(arranged: Arrangement, batches: list[Fields]) -> bool:
+    """Return whether held-out batches get the stored shape, and the first program reads all of that."""
+    if not batches or arranged.scalars or arranged.is_whole:  # which `_as_test` leaves out anyway
+        return True
+    stored = {name: array.shape[1:] for name, array in arranged.data.fields.items()}
+    fits = arranged.is_packed or all(
+        array.shape[1:] == stored.get(name, array.shape[1:])
+        for fields in batches
+        for name, array in arranged.as_samples(fields).items()
+    )
+    return fits and arranged.shapes[0] == StepShape(arranged.batch_size)
 
 
 def _as_test(arranged: Arrangement, batches: list[Fields]) -> Dataset | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import torch
@@ -26,20 +27,27 @@ def from_recording(
 
     :param loss: the loss of (model, batch), before the micro-batch's weight.
     :param settings: further fields of `TrainingConfig`, such as ``clip_norm`` and ``source_file``.
-    :raises DataMalformed: if the batches cannot be brought to one shape.
+    :raises DataMalformed: if the batches cannot be stored in one shape, or need more programs than the task may have.
     """
     updates = recording.updates
-    arranged = arrange(recording, model, loss, optimizer, int8=settings.get("matmul") == "int8")
-    loss = without_cache(loss) if arranged.is_packed else loss
+
+    def arrange_batches() -> dict[str, Any]:
+        arranged = arrange(recording, model, loss, optimizer, int8=settings.get("matmul") == "int8")
+        objective = BatchObjective.of(without_cache(loss) if arranged.is_packed else loss, arranged)
+        return {
+            "trainer": Supervised(model, objective, optimizer),
+            "train": arranged.data,
+            "test": arranged.data.take(slice(0)),
+            "batch_size": arranged.batch_size,
+            "arrangement": arranged,
+        }
+
     momenta = [update.momenta for update in updates]
     return TrainingConfig(
-        trainer=Supervised(model, BatchObjective.of(loss, arranged), optimizer),
-        train=arranged.data,
-        test=arranged.data.take(slice(0)),
         steps=len(updates),
-        batch_size=arranged.batch_size,
         learning_rates=[update.rates for update in updates] if updates[0].rates else None,
         momenta=momenta if len(set(momenta)) > 1 else None,
-        arrangement=arranged,
+        rearrange=lambda config: replace(config, **arrange_batches()),
+        **arrange_batches(),
         **settings,
     )

@@ -69,9 +69,11 @@ def with_int8(task: CapturedTask) -> CapturedTask:
 
 def describe_saving(task: CapturedTask, converted: CapturedTask) -> str:
     """Describe what `with_int8` changed in a float32 task."""
-    if not (count := sum(node.op == MULTIPLY for node in converted.train.nodes)):
+    count = max(sum(node.op == MULTIPLY for node in program.nodes) for program in converted.programs)
+    if not count:
         return NO_GAIN
-    saved = 1 - check_program(converted.train).gas / check_program(task.train).gas
+    steps = len(task.scalars)
+    saved = 1 - converted.check_steps().count_operations(0, steps) / task.check_steps().count_operations(0, steps)
     return f"int8 replaces {count:,} matmul{'s' * (count > 1)} and saves {saved:.0%} of the computation."
 
 

@@ -18,11 +18,12 @@ def describe_task(compilation: Compilation) -> None:
     config = compilation.config
     training = compilation.training
     batches_note = compilation.batches_note
-    if compilation.unpadded is not None and compilation.compared.is_unpadded:
+    if compilation.can_skip_padding and compilation.compared.is_unpadded:
         _, batches_note = describe_batches(config.arrangement, config.train, skips_padding=True)
     compilation.summary = _summarize(compilation)
     step_differences = _list_step_differences(compilation)
-    uses_int8 = compilation.padded.train != compilation.captured.train  # int8 may have replaced no matmul
+    # int8 may have replaced no matmul.
+    uses_int8 = any(own.int8 not in (None, own.captured.train) for own in compilation.by_shape)
     compilation.difference = " ".join(filter(None, [describe_difference(config, uses_int8), *step_differences]))
     guesses = list(list_guesses(config, training))
     compilation.assumption = " and ".join(guess.assumption for guess in guesses)
@@ -39,7 +40,7 @@ def describe_task(compilation: Compilation) -> None:
         *find_suspicious_settings(training, compilation.train, recording),
         *(guess.note for guess in guesses),
         compilation.dropped_note,
-        describe_saving(compilation.captured, compilation.padded) if config.int8 else "",
+        describe_saving(compilation.float32, compilation.padded) if config.int8 else "",
         compilation.compared.note,
     ]
 

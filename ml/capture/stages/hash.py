@@ -42,7 +42,7 @@ def build_record(
     with stage("hashing the data", len(train), "samples") as advance:
         data_root = data_root_of(train.fields, train.layout, advance)
     return BundleRecord(
-        train=encode(captured.train),
+        train=captured.encode_steps(),
         init=encode(captured.init),
         evaluation=encode(captured.evaluation),
         evaluation_batch=evaluation_batch,

@@ -5,8 +5,12 @@ Each function here says when a pass runs, and on which programs. The rewriting i
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 
+import numpy as np
+
+from solvent.formats.step_programs import check_steps
 from solvent.ml.capture.config import CustomStep
 from solvent.ml.capture.passes.early_loss import with_early_loss
 from solvent.ml.capture.passes.int8 import with_int8
@@ -33,13 +37,16 @@ Pass = Callable[[Compilation], None]
 def use_quick_gelu(compilation: Compilation) -> None:
     """Replace GELU by its approximation, if the user asked for that."""
     if compilation.config.quick_gelu:
-        compilation.captured = with_quick_gelu(compilation.captured)
+        for own in compilation.by_shape:
+            own.captured = with_quick_gelu(own.captured)
 
 
 def check_programs(compilation: Compilation) -> None:
     """Check the programs as the chain will, and find the tensors that a step changes."""
-    captured = compilation.captured
+    captured = compilation.float32
     step, init, _ = captured.check()
+    if captured.others:
+        check_steps(captured.encode_steps())
     require_fresh(init, compilation.local_tensors)
     untouched = find_untouched(step)
     compilation.updated = {name for state, name in captured.model_tensors.items() if state not in untouched}
@@ -47,30 +54,36 @@ def check_programs(compilation: Compilation) -> None:
 
 def find_half_weights(compilation: Compilation) -> None:
     """Find the frozen weights that stay in half precision."""
-    compilation.halves = choose_halves(compilation.captured, compilation.training.tensors, compilation.wrappers.halves)
+    compilation.halves = choose_halves(compilation.float32, compilation.training.tensors, compilation.wrappers.halves)
 
 
 def add_int8_form(compilation: Compilation) -> None:
     """Add the program with int8 matmuls, if the user asked for them. The float32 one stays, for the comparison."""
     if compilation.config.int8:
-        compilation.int8 = with_int8(compilation.captured).train
+        for own in compilation.by_shape:
+            own.int8 = with_int8(own.captured).train
 
 
 def add_unpadded_form(compilation: Compilation) -> None:
     """Add the program that skips padding, if there is one. Only a recording's batches are known beforehand."""
     config = compilation.config
-    arranged = config.arrangement
     # int8 quantizes blocks of tokens together, so it would round the remaining ones differently.
-    if arranged is None or config.int8 or isinstance(config.trainer, CustomStep):
+    if config.arrangement is None or config.int8 or isinstance(config.trainer, CustomStep):
         return
+    for own in compilation.by_shape:
+        # Held-out samples run through the first program.
+        held_out = list_held_out_rows(len(own.test), own.batch_size) if own is compilation else []
+        own.unpadded = unpad_program(own.captured.train, partial(_read_batches, own, held_out))
 
-    def read_batches() -> Iterator[Tensors]:
-        for rows in arranged.order.reshape(-1, compilation.batch_size):
-            yield {name: array[rows] for name, array in compilation.train.fields.items()}
-        for rows in list_held_out_rows(len(compilation.test), compilation.batch_size):
-            yield {name: array[rows] for name, array in compilation.test.fields.items()}
 
-    compilation.unpadded = unpad_program(compilation.captured.train, read_batches)
+def _read_batches(compilation: Compilation, held_out: Sequence[np.ndarray]) -> Iterator[Tensors]:
+    order = compilation.step_order
+    assert order is not None
+    samples = compilation.step_samples
+    for rows in order.reshape(-1, compilation.step_rows):
+        yield {name: array[rows] for name, array in samples.fields.items()}
+    for rows in held_out:
+        yield {name: array[rows] for name, array in compilation.test.fields.items()}
 
 
 def keep_traced_forms(compilation: Compilation) -> None:
@@ -80,17 +93,23 @@ def keep_traced_forms(compilation: Compilation) -> None:
 
 def schedule_loss_early(compilation: Compilation) -> None:
     """Finish the loss before the backward pass, so that its inputs are freed sooner."""
-    compilation.rewrite_training(with_early_loss)
+    for own in compilation.by_shape:
+        own.rewrite_training(with_early_loss)
 
 
 def keep_unreported_forms(compilation: Compilation) -> None:
     """Keep the programs as they are now, for stored tasks and certificates whose programs have no reports."""
-    if compilation.captured.reporting is not None:
+    if any(own.captured.reporting is not None for own in compilation.by_shape):
         compilation.unreported_forms = compilation.encode_forms()
 
 
 def add_reports(compilation: Compilation) -> None:
     """Add the outputs for a trainer's logs, unless a chain could then refuse a program that it takes without them."""
+    for own in compilation.by_shape:
+        _add_own_reports(own, formats_of(compilation.halves))
+
+
+def _add_own_reports(compilation: Compilation, formats: Mapping[str, str]) -> None:
     reporting = compilation.captured.reporting
     if reporting is None:
         return
@@ -102,7 +121,7 @@ def add_reports(compilation: Compilation) -> None:
     def add_if_fitting(program: Program) -> Program:
         step = check_program(program)
         extended = with_reports(step, traced)
-        fits = fits_as_well(extended, step, compilation.captured.init, formats_of(compilation.halves))
+        fits = fits_as_well(extended, step, compilation.captured.init, formats)
         return extended if fits else program
 
     compilation.rewrite_training(add_if_fitting)

@@ -15,8 +15,9 @@ from typing import cast
 import numpy as np
 from torch import nn
 
-from solvent.ml.capture.batches.arrangement import BatchObjective
+from solvent.ml.capture.batches.arrangement import Arrangement, BatchObjective
 from solvent.ml.capture.batches.split_step import fits, split_step, unroll_roughly
+from solvent.ml.capture.batches.step_shapes import build_order
 from solvent.ml.capture.graph.builder import UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.init.initializers import locate_fresh
 from solvent.ml.capture.lowering.empty_batches import lowering_for
@@ -32,13 +33,19 @@ from solvent.ml.capture.validate.outside_averages import AVERAGES_OUTSIDE, find_
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.updates import RECORDED, WEIGHT
+from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.errors import SolventError
+from solvent.runtime.vm.check import check_program
 
 SHORTENING = 8
 """A step that is too large is measured again with samples this many times shorter."""
 WRITES_WEIGHTS = (
     "the optimizer has hooks, or the model writes into its parameters, so gradients cannot be accumulated: remove "
     "that, or use one batch for each update and drop_last=True"
+)
+STATE_BY_SHAPE = (
+    "the step keeps other tensors, or updates them in another way, for some shapes of its batches: let it do the same "
+    "for all, or give all batches one shape"
 )
 
 
@@ -52,20 +59,27 @@ def noting_checkpointing(compilation: Compilation) -> Iterator[None]:
 
 
 def trace_step(compilation: Compilation) -> None:
-    """Trace the training. A custom step with more micro-batches than a program can hold becomes a step for each."""
+    """Trace the training, for each shape of its batches.
+
+    A custom step with more micro-batches than a program can hold becomes a step for each, if it has one shape.
+    """
     with stage("tracing"):
         training = compilation.training
-        if isinstance(training, Loop) and (split := split_step(training, compilation.train, compilation.batch_size)):
+        arranged = compilation.config.arrangement
+        if arranged and len(arranged.shapes) > 1:
+            _trace_shapes(compilation, arranged)
+        elif isinstance(training, Loop) and (split := split_step(training, compilation.train, compilation.batch_size)):
             _trace_accumulation(compilation, training, split)
+            _validate_size(compilation)
         else:
             trace_whole_step(compilation)
-        validate_size(compilation.captured.train, compilation.captured.init, partial(_trace_shortened, compilation))
+            _validate_size(compilation)
         if not compilation.config.reinitialize:
             compilation.fresh = locate_fresh(training.model).keys() - dict(compilation.config.initial or {}).keys()
 
 
 def trace_whole_step(compilation: Compilation) -> None:
-    """Trace the training for exactly the compilation's batch size."""
+    """Trace the training for exactly the compilation's shape."""
     training = compilation.training
     if isinstance(training, Training):
         _trace_standard_step(compilation, training)
@@ -73,16 +87,77 @@ def trace_whole_step(compilation: Compilation) -> None:
         compilation.captured = _capture_loop(compilation, cast(Loop, training))
 
 
+def _trace_shapes(compilation: Compilation, arranged: Arrangement) -> None:
+    """Trace the training for each shape of its batches, so that all programs have one state."""
+    training = compilation.training
+    compilation.program_order = build_order(arranged.shape_of_step)
+    compilation.shape = arranged.shapes[0]
+    for shape in arranged.shapes[1:]:
+        compilation.others.append(replace(compilation, shape=shape, evaluation_batch=NO_EVALUATION))
+
+    def trace_all(skippable: frozenset[str]) -> None:
+        for own in compilation.by_shape:
+            own.training = training
+            own.skippable = skippable
+            with _naming_shape(own):
+                trace_whole_step(own)
+            _validate_size(own)  # before the next trace, which may take long
+
+    trace_all(frozenset())
+    if skippable := _find_skippable(compilation):
+        trace_all(skippable)
+    if len({_describe_state(own.captured) for own in compilation.by_shape}) > 1:
+        raise TaskFileError(STATE_BY_SHAPE)
+
+
+@contextmanager
+def _naming_shape(compilation: Compilation) -> Iterator[None]:
+    """Say in an error of this block for which batches the step was traced."""
+    try:
+        yield
+    except UnsupportedOperator as error:
+        rows = compilation.step_rows
+        shapes = (f"{field.name} {[rows, *field.shape]}" for field in compilation.step_samples.layout)
+        error.args = (f"{error} (in the step for batches of {', '.join(shapes)})",)
+        raise
+
+
+def _find_skippable(compilation: Compilation) -> frozenset[str]:
+    """Return the parameters that some steps do not update; none if the programs of all shapes agree on them.
+
+    PyTorch counts the updates of such a parameter, so all programs must.
+    """
+    trained = {name for name, tensor in compilation.training.tensors.items() if tensor.requires_grad}
+    conditional = {own.captured.conditional for own in compilation.by_shape}
+    untouched = set[frozenset[str]]()
+    for own in compilation.by_shape:
+        names = find_untouched(check_program(own.captured.train))
+        untouched.add(frozenset(name for name in trained if f"model.{name}" in names))
+    if len(conditional) == len(untouched) == 1:
+        return frozenset()
+    return frozenset.union(*conditional, *untouched) - frozenset.intersection(*untouched)
+
+
+def _describe_state(captured: CapturedTask) -> tuple[object, ...]:
+    return captured.scalar_names, *(source for source in captured.train.inputs if source.kind == "state")
+
+
+def _validate_size(compilation: Compilation) -> None:
+    validate_size(compilation.captured.train, compilation.captured.init, partial(_trace_shortened, compilation))
+
+
 def _trace_shortened(compilation: Compilation) -> Shortened | None:
     """Trace the training with its longest fields cut along their first axis; None if the model does not take that."""
-    fields = compilation.train.fields
+    fields = compilation.step_samples.fields
     whole_length = max((array.shape[1] for array in fields.values() if array.ndim > 1), default=0)
     length = whole_length // SHORTENING
     if length < 2:
         return None
     cut = {name: array[:, :length] for name, array in fields.items() if array.shape[1:2] == (whole_length,)}
     samples = replace(compilation.train, fields={**fields, **cut})
-    shorter = replace(compilation, evaluation_batch=NO_EVALUATION, train=samples)
+    shorter = replace(
+        compilation, batch_size=compilation.step_rows, shape=None, evaluation_batch=NO_EVALUATION, train=samples
+    )
     shorter.training = compilation.training
     try:
         with stage("measuring the program"):
@@ -101,7 +176,7 @@ def _trace_standard_step(compilation: Compilation, training: Training) -> None:
     standard = None
     written = None
     try:
-        standard = _capture_standard(compilation, training, compilation.batch_size, evaluation_batch, steps)
+        standard = _capture_standard(compilation, training, compilation.step_rows, evaluation_batch, steps)
     except WrittenParameter as error:  # which a custom step may do
         written = error
     optimizer = training.optimizer
@@ -155,7 +230,7 @@ def _capture_standard(
             training.model,
             training.objective,
             training.optimizer,
-            compilation.train.layout,
+            compilation.step_samples.layout,
             batch_size=batch_size,
             steps=compilation.config.steps,
             learning_rates=training.rates,
@@ -166,6 +241,7 @@ def _capture_standard(
             micro_steps=steps,
             has_reports=compilation.config.has_reports,
             reinitialize=compilation.config.reinitialize,
+            skippable=compilation.skippable,
         )
 
 
@@ -174,12 +250,13 @@ def _capture_loop(compilation: Compilation, loop: Loop) -> CapturedTask:
     with restoring_state(loop), _lowering_for_samples(compilation):
         captured = capture_loop(
             loop,
-            compilation.train.layout,
-            batch_size=compilation.batch_size,
+            compilation.step_samples.layout,
+            batch_size=compilation.step_rows,
             steps=config.steps,
             initial=config.initial,
             reinitialize=config.reinitialize,
             evaluation_batch=_get_evaluation_batch(compilation),
+            skippable=compilation.skippable,
         )
     if config.arrangement is None:
         return captured
@@ -188,11 +265,10 @@ def _capture_loop(compilation: Compilation, loop: Loop) -> CapturedTask:
 
 
 def _get_evaluation_batch(compilation: Compilation) -> int:
-    """A model without weights is only priced, so it needs no evaluation program."""
-    return compilation.evaluation_batch if compilation.has_weights else NO_EVALUATION
+    """A model without weights is only priced. An evaluation program reads whole samples, which a step may not."""
+    cuts_samples = compilation.shape is not None and bool(compilation.shape.lengths)
+    return compilation.evaluation_batch if compilation.has_weights and not cuts_samples else NO_EVALUATION
 
 
 def _lowering_for_samples(compilation: Compilation) -> AbstractContextManager[None]:
-    arranged = compilation.config.arrangement
-    train = compilation.train
-    return lowering_for(train, arranged.order if arranged and len(arranged.order) == len(train) else None)
+    return lowering_for(compilation.step_samples, compilation.step_order)

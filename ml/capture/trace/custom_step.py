@@ -6,7 +6,7 @@ which are lowered to the exact updates of `solvent.ml.capture.optim.updates`. Ev
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from typing import Any
@@ -100,7 +100,7 @@ class Updates:
         return updates
 
 
-def capture_loop(
+def capture_loop(  # noqa: PLR0913 - as `capture_task`
     loop: Loop,
     fields: Sequence[Field],
     *,
@@ -109,13 +109,14 @@ def capture_loop(
     initial: Mapping[str, tuple[float, float] | Draw] | None = None,
     evaluation_batch: int | None = None,
     reinitialize: bool = True,
+    skippable: Collection[str] = (),
 ) -> CapturedTask:
     """Capture a training whose step is the user's own, after `Loop.follow`. Raises what `capture_task` does."""
-    updates = Updates.read(loop, steps)
+    updates = Updates.read(loop, steps, skippable)
     settings = _join_updates(loop, updates, steps)
     train, conditional = _train_program(loop, fields, batch_size, updates, settings)
     if conditional:  # only the trace shows which parameters need counters, as in `capture_task`
-        updates = Updates.read(loop, steps, conditional)
+        updates = Updates.read(loop, steps, conditional.union(skippable))
         counting = _join_updates(loop, updates, steps)
         if counting.buffers() != settings.buffers():
             settings = counting
@@ -130,6 +131,7 @@ def capture_loop(
         model_tensors={f"model.{name}": name for name in sorted(loop.own_tensors)},
         brought=brought,
         groups=tuple(group for of_optimizer in updates.groups for groups in of_optimizer for group in groups.values()),
+        conditional=frozenset(conditional),
     )
 
 

@@ -14,7 +14,7 @@ an update's gradients so far, ``step.<name>`` for the number of updates of a par
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
@@ -24,6 +24,7 @@ import torch
 from torch import Tensor, nn
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from solvent.formats.step_programs import pack_steps
 from solvent.ml.capture.data_dependent.masks import find_use
 from solvent.ml.capture.graph.builder import Builder, Ref, Shape, UnsupportedOperator
 from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
@@ -49,8 +50,10 @@ from solvent.ml.capture.user_step.side_effects import TraceableAssignments
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.ml.training.checkpoints.metric_log import REPORT
 from solvent.ml.training.updates import ACCUMULATED, ENDS
+from solvent.runtime.codec import encode
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.job import Field
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.vm.program import Input, Program
 
 NO_EVALUATION = -1
@@ -75,6 +78,29 @@ class CapturedTask:
     """The parameter groups that read the step scalars."""
     reporting: Program | None = None
     """``train`` as it was traced, followed by the nodes of its reports (`solvent.ml.capture.passes.reports`)."""
+    conditional: frozenset[str] = frozenset()
+    """The parameters that a step of ``train`` may or may not update."""
+    others: tuple[Program, ...] = ()
+    """The programs for further shapes of a batch, with the interface of ``train`` (`passes.joining`)."""
+    order: bytes = b"\0"
+    """Which of the `programs` each step runs, as in a `StepPlan`."""
+
+    @property
+    def programs(self) -> tuple[Program, ...]:
+        """All step programs."""
+        return self.train, *self.others
+
+    def rewritten(self, rewrite: Callable[[Program], Program]) -> CapturedTask:
+        """Return the task with a function applied to each step program."""
+        return replace(self, train=rewrite(self.train), others=tuple(map(rewrite, self.others)))
+
+    def check_steps(self) -> StepPrograms:
+        """Return the checked step programs. Unlike those of a plan, two may be equal."""
+        return StepPrograms(tuple(map(check_program, self.programs)), self.order)
+
+    def encode_steps(self) -> bytes:
+        """Return the step programs as a bundle stores them."""
+        return pack_steps([encode(program) for program in self.programs], self.order)
 
     def running_only(self, updates: Sequence[int]) -> CapturedTask:
         """Return the task with the step scalars of a training that makes only these updates, in this order.
@@ -118,6 +144,7 @@ def capture_task(  # noqa: PLR0913 - the parts of a training step
     micro_steps: MicroSteps | None = None,
     has_reports: bool = False,
     reinitialize: bool = True,
+    skippable: Collection[str] = (),
 ) -> CapturedTask:
     """Capture the training of ``model`` on batches of ``fields``.
 
@@ -133,6 +160,7 @@ def capture_task(  # noqa: PLR0913 - the parts of a training step
     :param micro_steps: the steps of the program, if the ``steps`` updates weigh or accumulate batches.
     :param has_reports: whether to also build `CapturedTask.reporting`.
     :param reinitialize: whether the init program draws the fresh weights, or keeps their values.
+    :param skippable: parameters that count as conditional in any case, since the step of another shape may skip them.
     :raises UnsupportedOperator: with the operator and the line that calls it.
     :raises UnsupportedOptimizer: if the optimizer or one of its options is not supported.
     :raises UnsupportedInitialiser: if an initial tensor cannot be represented.
@@ -144,10 +172,10 @@ def capture_task(  # noqa: PLR0913 - the parts of a training step
         settings = read_optimizer(optimizer, model, clip_norm, steps, learning_rates, momenta, conditional)
         return settings if micro_steps is None else replace(settings, columns=micro_steps.spread(settings.columns))
 
-    settings = read_settings(())
+    settings = read_settings(skippable)
     objective = find_objective(model, loss, [field.name for field in fields], preprocess, types)
     tensors = {**dict(model.named_parameters()), **dict(model.named_buffers())}
-    build_step = partial(_train_program, model, objective, fields, batch_size, tensors=tensors, has_reports=has_reports)
+    build_step = partial(_train_program, model, objective, fields, batch_size, tensors, has_reports, skippable)
     train, reporting, conditional = build_step(settings)
     # Only the trace shows which parameters need counters, and those are inputs of the program that it builds.
     if conditional and (counting := read_settings(conditional)).buffers() != settings.buffers():
@@ -170,6 +198,7 @@ def capture_task(  # noqa: PLR0913 - the parts of a training step
         brought=brought,
         groups=tuple(settings.groups.values()),
         reporting=reporting,
+        conditional=frozenset(conditional),
     )
 
 
@@ -206,14 +235,15 @@ def batch_input(field: Field, batch_size: int) -> Input:
     return Input(kind="batch", name=field.name, dtype=field.dtype, shape=(batch_size, *field.shape))
 
 
-def _train_program(
+def _train_program(  # noqa: PLR0913 - the parts of a training step
     model: nn.Module,
     objective: Objective,
     fields: Sequence[Field],
     batch_size: int,
-    settings: Optimizer,
     tensors: Mapping[str, Tensor],
-    has_reports: bool = False,
+    has_reports: bool,
+    skippable: Collection[str],
+    settings: Optimizer,
 ) -> tuple[Program, Program | None, set[str]]:
     """Build a step's program, and that with its reports. Also returns the parameters that a condition may skip."""
     trained = settings.trained
@@ -241,6 +271,10 @@ def _train_program(
         untouched.update(name for name in trained if gradient_of[name] is None)
         zeros = {name: torch.zeros_like(state[name]) for name in untouched}
         uses = {name: use for name in trained if (use := find_use(state[name])) is not None}
+        for name in trained:
+            if name in skippable and (name in untouched or name not in uses):
+                uses[name] = torch.full((), name not in untouched)
+                untouched.discard(name)
         conditional[:] = uses
         return [
             value,

@@ -53,6 +53,7 @@ from solvent.ml.capture.validate.offloading import measure_spare_memory
 from solvent.ml.capture.validate.reference_step import ReferenceStep
 from solvent.ml.capture.validate.samples import list_trials, take_trial
 from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.progress import Advance, stage
 from solvent.ml.training.bundle import BundleRecord, hash_weights
 from solvent.ml.training.datasets.data import Dataset
@@ -550,7 +551,7 @@ def run_program(  # noqa: PLR0913 - what to run, and the arguments of `ComparedT
     observe: Observe,
     on_batch: OnBatch = lambda: None,
 ) -> None:
-    """Run the program with the exact kernels, and show the ``wanted`` tensors after each update.
+    """Run the step programs with the exact kernels, and show the ``wanted`` tensors after each update.
 
     The tensors that are shown may be views of the program's memory, so they must not be changed or kept.
 
@@ -558,8 +559,12 @@ def run_program(  # noqa: PLR0913 - what to run, and the arguments of `ComparedT
     :param followed: for the first updates, the state with whose weights the next one starts.
     """
     formats = formats_of(halves)
-    checked = check_program(narrow_program(check_program(captured.train), formats) if formats else captured.train)
-    executor = Executor(checked, min(count_cores(), MAX_THREADS), recompute=_choose_schedule(checked))
+    if formats:
+        captured = captured.rewritten(lambda program: narrow_program(check_program(program), formats))
+    programs = captured.check_steps()
+    checked = programs.first
+    schedules = [_choose_schedule(program) for program in programs.programs]
+    executor = StepExecutor(programs, min(count_cores(), MAX_THREADS), recompute=schedules)
     job = standalone_job(checked, captured.scalar_names)
     start = {join_name(name, formats[name]): as_state_array(half) for name, half in halves.items()}
     tensors = training.state()
@@ -592,12 +597,12 @@ def run_program(  # noqa: PLR0913 - what to run, and the arguments of `ComparedT
             executor.load({name: weights.get(name, after[name]) for name, _, _ in checked.start_state})
 
 
-def _choose_schedule(checked: CheckedProgram) -> Schedule | None:
-    """Return a schedule that keeps a large step's activations, if memory allows; else None, for the default one."""
+def _choose_schedule(checked: CheckedProgram) -> Schedule | bool:
+    """Return a schedule that keeps a large step's activations, if memory allows; else whether to recompute them."""
     if not prefers_recomputation(checked):
-        return None
+        return False
     keeping = compute_schedule(checked, kept_bytes=checked.value_bytes)
-    return keeping if keeping is not None and keeping.size <= measure_spare_memory() else None
+    return keeping if keeping is not None and keeping.size <= measure_spare_memory() else True
 
 
 # -- What both are given ----------------------------------------------------------------------------------------------
@@ -677,6 +682,8 @@ class Compared(NamedTuple):
     """Whether it is the program without padding that matches."""
     is_loop: bool = False
     """Whether PyTorch ran the loop over the recorded batches, not only single steps."""
+    missed: Sequence[int] = ()
+    """The step programs, by index, that this loop has not reached."""
 
 
 def comparing_once(

@@ -2,14 +2,13 @@
 
 The loop runs its first updates on its own batches. The program runs as a solver runs it, from the stored samples in the
 task's order. So whatever recording, padding, packing, weighting or tracing get wrong shows as a difference.
-Then the same is done for later updates of each kind, on their recorded batches.
+Then the same is done for later updates of each kind and for each step program, on their recorded batches.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import replace
 from functools import partial
 from itertools import chain, islice, repeat
 from typing import Any
@@ -59,7 +58,7 @@ from solvent.runtime import codec
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.gas import step_time
 from solvent.runtime.vm.job import DataSource
-from solvent.runtime.vm.program import Program
+from solvent.runtime.vm.plan import StepPrograms
 
 MAX_OPERATIONS = 1e13
 """The scalar operations of the updates above which the loop is not run: they would take many minutes."""
@@ -87,30 +86,36 @@ def compare_recording(
     training: Trainable,
     data: Dataset,
     halves: Halves,
-    unpadded: Program | None = None,
+    unpadded: CapturedTask | None = None,
 ) -> Compared:
     """Compare a recorded training with the user's loop. If that cannot run, return 0 steps and the reason.
 
-    :param unpadded: runs in place of the captured program, for as many updates: PyTorch's side is no cheaper.
+    :param unpadded: runs in place of the captured task, for as many updates: PyTorch's side is no cheaper.
     :raises DifferentTraining: if they differ, or a trainer's own loop fails.
     """
     arranged = config.arrangement
     assert arranged is not None
-    updates = _count_updates(captured, training, arranged)
+    programs = captured.check_steps()
+    is_long = _measure_time(programs, arranged, [0]) > LONG_STEP
+    updates = _count_updates(training, arranged, is_long)
     trainer_loop = arranged.recording.own_loop
     if config.features is not None or config.mapped or not isinstance(training, Training):
         return Compared(0)
-    if obstacle := _find_obstacle(captured, arranged, updates):
+    if obstacle := _find_obstacle(programs, arranged, updates):
         return Compared(0, NOT_RUN.format(obstacle))
     try:
         loop = trainer_loop or _build_plain_loop(config, training, range(updates))
-        is_long = _is_long(captured, arranged)
-        compared = captured if unpadded is None else replace(captured, train=unpadded)
+        compared = unpadded or captured
         _compare(compared, training, data, halves, loop, range(updates), is_long, arranged)
-        # For long updates, the trials of the arrangement must do.
-        if not is_long:
-            _compare_later_updates(config, compared, training, data, halves, updates)
-        return Compared(updates, is_unpadded=unpadded is not None, is_loop=True)
+        reached = list(range(updates))
+        later = _choose_later_updates(programs, arranged, updates, is_long)
+        if later:
+            loop = _build_plain_loop(config, training, later)
+            with suppress(PyTorchFails):  # a plain call may need Solvent's conversions, or the trainer around it
+                _compare(compared.running_only(later), training, data, halves, loop, later, is_long, arranged)
+                reached += later
+        missed = _list_missed(arranged, reached)
+        return Compared(updates, is_unpadded=unpadded is not None, is_loop=True, missed=missed)
     except CapturedTensorsLeaked:
         return Compared(0)
     except PyTorchFails as error:
@@ -121,48 +126,55 @@ def compare_recording(
         return Compared(0, NOT_RUN.format("Solvent found no plain call of model and loss for these batches"))
 
 
-def _compare_later_updates(
-    config: TrainingConfig, captured: CapturedTask, training: Training, data: Dataset, halves: Halves, first: int
-) -> None:
-    """Compare updates of each kind from number ``first`` on, except those that are known to differ."""
-    arranged = config.arrangement
-    assert arranged is not None
+def _choose_later_updates(programs: StepPrograms, arranged: Arrangement, first: int, is_long: bool) -> list[int]:
+    """Return the updates of a second comparison, which has those from number ``first`` on. None is known to differ.
+
+    They reach the programs that the first updates miss. Short updates are also compared by kind; for long ones, the
+    trials of the arrangement must do.
+    """
     later = set(range(first, len(arranged.recording.updates))) - arranged.inexact
-    if not later:
-        return
-    numbers = [0, *choose_updates(arranged.recording, later)]
-    loop = _build_plain_loop(config, training, numbers)
-    with suppress(PyTorchFails):  # a plain call may need Solvent's conversions, or the trainer around it
-        _compare(
-            captured.running_only(numbers), training, data, halves, loop, numbers, is_long=False, arranged=arranged
-        )
+    chosen = [] if is_long or not later else [0, *choose_updates(arranged.recording, later)]
+    is_later = np.isin(arranged.steps.updates, list(later))
+    for index in range(len(arranged.shapes)):
+        candidates = arranged.steps.updates[is_later & (arranged.shape_of_step == index)]
+        if len(candidates) and index in _list_missed(arranged, [*range(first), *chosen]):
+            more = [*chosen, int(candidates[0])]
+            if _measure_time(programs, arranged, more) <= MAX_OPERATIONS:
+                chosen = more
+    return sorted(chosen)
 
 
-def _is_long(captured: CapturedTask, arranged: Arrangement) -> bool:
-    return step_time(check_program(captured.train)) * len(arranged.steps.steps_of(0)) > LONG_STEP
+def _list_missed(arranged: Arrangement, numbers: Sequence[int]) -> list[int]:
+    """Return the programs that the updates with these ``numbers`` do not run."""
+    reached = arranged.shape_of_step[np.isin(arranged.steps.updates, numbers)]
+    return [index for index in range(len(arranged.shapes)) if index not in reached]
 
 
-def _count_updates(captured: CapturedTask, training: Trainable, arranged: Arrangement) -> int:
+def _measure_time(programs: StepPrograms, arranged: Arrangement, numbers: Sequence[int]) -> int:
+    """Return the `step_time` of all steps of some updates."""
+    times = [step_time(program) for program in programs.programs]
+    return sum(times[programs.index_at(step)] for number in numbers for step in arranged.steps.steps_of(number))
+
+
+def _count_updates(training: Trainable, arranged: Arrangement, is_long: bool) -> int:
     """Return how many updates to compare. They reach past a warm-up's rate of 0, and end before any inexact one."""
     total = len(arranged.recording.updates)
     count = FIRST_STEPS + STEPS_AT_THE_TOP
-    if _is_long(captured, arranged):
+    if is_long:
         rates = training.rates or [1.0]
         can_afford_two = total >= 2 * SHARE_OF_TRAINING
         count = 2 if can_afford_two or not np.any(rates[0]) else 1
     return min(count, total, *arranged.inexact)
 
 
-def _find_obstacle(captured: CapturedTask, arranged: Arrangement, updates: int) -> str:
+def _find_obstacle(programs: StepPrograms, arranged: Arrangement, updates: int) -> str:
     """Return why the user's loop is not run for so many updates; empty if it can be."""
     if not updates:
         return "its first update may differ from the task's"
-    train = check_program(captured.train)
-    steps = arranged.steps.steps_of(updates - 1).stop
-    operations = step_time(train) * steps
+    operations = _measure_time(programs, arranged, range(updates))
     if operations > MAX_OPERATIONS:
         return f"its first updates take {operations:.1e} operations"
-    largest = _measure_largest(train)
+    largest = max(map(_measure_largest, programs.programs))
     if largest > LARGEST_VALUE:
         return str(TooLarge(largest))
     return ""
@@ -199,7 +211,7 @@ def _compare(  # noqa: PLR0913 - both sides of the comparison, and what explains
         for number in numbers
         for step in range(bounds[number], bounds[number + 1])
     ]
-    with_constant_rng = replace(captured, train=with_constant_draws(captured.train))
+    with_constant_rng = captured.rewritten(with_constant_draws)
     sides = ComparedTrainings(
         training,
         captured,

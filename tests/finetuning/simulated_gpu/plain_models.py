@@ -72,8 +72,7 @@ def test_a_training_is_the_same_task_as_on_the_cpu(notebook: Notebook, kind: str
         source = data if kind == "tensors" else DataLoader(TensorDataset(*data), 8, shuffle=kind == "shuffled")
         accuracy = MulticlassAccuracy(2).to(device)
         metrics = {"balanced": accuracy, "weighted": loss}
-        terms = {"accept": "padding", **notebook.terms}  # batch norm gets a short last batch
-        solvent.train(model, loss, optimizer, source, steps=5, validation=data, metrics=metrics, **terms)
+        solvent.train(model, loss, optimizer, source, steps=5, validation=data, metrics=metrics, **notebook.terms)
         states.append(read_state(model))
         take_step(model, loss, optimizer, data)
         accuracy(model(data[0]), data[1])

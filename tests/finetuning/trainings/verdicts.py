@@ -71,7 +71,7 @@ class Cause:
     """Whether it is a guess about a plain loop, which may be right, and so may stand beside "the same"."""
 
 
-DIFFERS = r"(?=.*(\bdiffer|\bchanges? the loss|rows of another batch))"
+DIFFERS = r"(?=.*(\bdiffer|\bchanges? the loss))"
 CAUSES = {
     "padding": Cause(DIFFERS + r".*\bpadd(ed|ing)\b", {"lengths": "equal"}),
     "packing": Cause(DIFFERS + r".*\bpacking\b", {"lengths": "equal", "rows": "even"}),

@@ -25,6 +25,7 @@ from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.capture.validate.guesses import list_guesses
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.program_limit import ProgramLimit, limiting_programs
 from tests.support.evaluations import MergingLora
 from tests.support.printed import join_lines
 
@@ -125,13 +126,14 @@ def test_a_pretrained_part_in_eval_is_refused_if_that_matters(
 
 
 @pytest.mark.parametrize(("rows", "pixels", "is_refused"), [(2, 1, True), (2, 8, False), (16, 1, False)])
-def test_copied_rows_are_refused_if_batch_norm_gets_few_values(
+def test_one_program_refuses_copied_rows_if_batch_norm_gets_few_values(
     rows: int, pixels: int, is_refused: bool, tmp_path: Path
 ) -> None:
     model = nn.BatchNorm1d(2)
     x, y = torch.randn(2, 32 + rows, 2, pixels, generator=torch.Generator().manual_seed(0))
     objects = model, nn.MSELoss(), optim.SGD(model.parameters()), DataLoader(TensorDataset(x, y), 32)
-    bundle = compile_task(from_objects(*objects, epochs=1, compare=False), tmp_path)
+    with limiting_programs(ProgramLimit.OLD_RUNTIME):
+        bundle = compile_task(from_objects(*objects, epochs=1, compare=False), tmp_path)
     assert "running variance differs" in bundle.comparison_note
     assert [kind for kind, _ in bundle.refusals] == ["padding"] * is_refused
 

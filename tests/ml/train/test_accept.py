@@ -9,7 +9,7 @@ import pytest
 import torch
 from torch import Tensor, nn, optim
 from torch.optim import lr_scheduler
-from torch.utils.data import DataLoader, TensorDataset
+from torch.utils.data import DataLoader
 
 from solvent.ml.submitter.errors import KnownDifference
 from tests.support.backends import Backend, copy_bits
@@ -38,13 +38,15 @@ def build(*layers: nn.Module, data: Any = (X, Y)) -> dict[str, Any]:
 
 
 def with_padding() -> dict[str, Any]:
+    """The batches have more lengths than a task has programs."""
     model = MeanToken()
-    batches = [(torch.arange(4 * length).reshape(4, length) % 4 + 1, Y[:4]) for length in (2, 3)]
-    return {"model": model, "optimizer": optim.SGD(model.parameters(), 0.1), "data": DataLoader(batches, None)}
-
-
-def with_borrowed_rows() -> dict[str, Any]:
-    return build(nn.BatchNorm1d(4), data=DataLoader(TensorDataset(X, Y), 16))
+    batches = [(torch.arange(4 * length).reshape(4, length) % 4 + 1, Y[:4]) for length in range(2, 11)]
+    return {
+        "model": model,
+        "optimizer": optim.SGD(model.parameters(), 0.1),
+        "data": DataLoader(batches, None),
+        "steps": 9,
+    }
 
 
 def with_warm_up() -> dict[str, Any]:
@@ -77,7 +79,6 @@ def with_bytes() -> dict[str, Any]:
     ("backend", "make", "name", "remedy"),
     [
         ("local", with_padding, "padding", "attention mask"),
-        ("local", with_borrowed_rows, "padding", "drop_last=True"),
         ("local", with_warm_up, "loop", "scheduler="),
         ("local", in_eval, "loop", r"model\.train\(\)"),
         ("local", with_one_batch, "data", "batch_size=None"),
@@ -91,7 +92,7 @@ def with_bytes() -> dict[str, Any]:
 def test_a_difference_trains_only_under_its_name(
     backend: Backend, make: Callable[[], dict[str, Any]], name: str, remedy: str
 ) -> None:
-    call = make() | {"loss": nn.CrossEntropyLoss(), "steps": 2, "compare": False}
+    call = {"loss": nn.CrossEntropyLoss(), "steps": 2, "compare": False} | make()
     model = call.pop("model")
     start = copy_bits(model)
     with pytest.raises(KnownDifference, match=f'{remedy}.*accept="{name}"'):

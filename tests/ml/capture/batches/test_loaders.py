@@ -15,6 +15,7 @@ from solvent.ml.capture.frontends.task_file import from_settings
 from solvent.ml.samples.recording import seeded
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.datasets.data import DataMalformed
+from solvent.ml.training.program_limit import ProgramLimit, limiting_programs
 from tests.ml.capture.batches.recorded import assert_same_training, given, train_in_pytorch, train_in_solvent
 
 X = torch.randn(23, 3, generator=torch.Generator().manual_seed(0))
@@ -106,13 +107,13 @@ def test_a_short_batch_of_a_separable_loss_is_exact(tmp_path, reduction):
     assert bundle.compared_steps
 
 
-def test_a_short_batch_that_cannot_be_exact_is_named():
+def test_a_short_batch_that_no_rows_can_fill_keeps_its_shape():
     model = nn.Sequential(nn.Linear(3, 3), nn.BatchNorm1d(3))
     before = copy.deepcopy(model[1].state_dict())
     arranged = configure(model, nn.CrossEntropyLoss(), DataLoader(PAIRS, 8), epochs=1).arrangement
-    assert arranged.inexact == {2}
-    assert "1 of 3 batches have fewer than 8 rows, and are filled with rows of another batch" in arranged.notes[0]
-    assert np.array_equal(arranged.batch(2)["input"], X[[*range(16, 23), 15]])
+    assert [arranged.shapes[index].rows for index in arranged.shape_of_step] == [8, 8, 7]
+    assert (arranged.inexact, arranged.notes, arranged.trials) == (set(), (), ())
+    assert np.array_equal(arranged.batch(2)["input"], X[[*range(16, 23), 16]])
     assert torch.equal(model[1].running_mean, before["running_mean"])
 
 
@@ -128,6 +129,7 @@ def test_batches_are_padded_as_their_collate_function_does(tmp_path):
     assert 0.3 < bundle.padding < 0.5
 
 
+@limiting_programs(ProgramLimit.TOLERANT)
 def test_padding_that_changes_the_loss_is_named():
     arranged = configure(
         Bag(masks=False), nn.CrossEntropyLoss(), DataLoader(TEXTS, 2, collate_fn=pad_words), steps=5

@@ -25,6 +25,7 @@ from solvent.ml.capture.stages import trace as trace_stage
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.capture.validate.final_probe import describe_final_difference
 from solvent.ml.capture.validate.summary import describe_updates
+from solvent.ml.training.program_limit import ProgramLimit, limiting_programs
 from tests.ml.capture.batches.recorded import record
 from tests.support.printed import join_lines
 
@@ -68,7 +69,9 @@ class Tagger(nn.Module):
         return cross_entropy(logits.flatten(0, 1), labels.flatten()) + self.term(logits)
 
 
+@limiting_programs(ProgramLimit.TOLERANT)
 def describe_texts(model: nn.Module, widths: tuple[int, ...] = (3, 9, 4, 2, 5)) -> TrainingConfig:
+    """Describe a training whose batches must be padded, since it has one program."""
     texts = [torch.arange(2 * width).reshape(2, width) % 4 + 1 for width in widths]
     updates = [[({"tokens": tokens, "labels": tokens % 3}, 1.0)] for tokens in texts]
     optimizer = torch.optim.SGD(model.parameters(), 0.1)
@@ -247,25 +250,16 @@ def test_epochs_of_a_shuffling_loader_have_the_updates_of_its_loop(drop_last: bo
         assert f"has {updates} updates, on" in describe_updates(config)
 
 
-def test_a_buffer_that_filling_may_change_is_named() -> None:
-    model = nn.utils.spectral_norm(nn.Linear(4, 2))
-    arranged = describe_rows(model, lambda logits, labels: (logits[:, 0] - labels).pow(2).mean()).arrangement
+def test_a_buffer_that_filling_may_change_gets_a_program_or_is_named() -> None:
+    objects = nn.utils.spectral_norm(nn.Linear(4, 2)), lambda logits, labels: (logits[:, 0] - labels).pow(2).mean()
+    arranged = describe_rows(*objects).arrangement
+    assert (len(arranged.shapes), arranged.inexact, arranged.notes) == (2, set(), ())
+
+    with limiting_programs(ProgramLimit.TOLERANT):
+        arranged = describe_rows(*objects).arrangement
     assert arranged.inexact == {2, 5}
-    assert "the buffer weight_" in arranged.notes[0]
+    assert re.search(r"the buffer weight_.* their 2 shapes, because tolerant mode", arranged.notes[0])
     assert not arranged.refusals
-
-
-def test_borrowed_rows_have_no_labels_if_the_batch_has_its_own_count_of_them() -> None:
-    def loss(model: nn.Module, batch: dict[str, Tensor]) -> Tensor:
-        logits = model(batch["x"])
-        return cross_entropy(logits, batch["labels"], reduction="sum") / batch["count"] + logits.var(0).sum() / 100
-
-    batches = [{"x": x, "labels": y, "count": len(y)} for x, y in zip(X.split(8), Y.split(8), strict=True)]
-    model = nn.Linear(4, 2)
-    optimizer = torch.optim.SGD(model.parameters(), 0.1)
-    config = from_recording(record([[(batch, 1.0)] for batch in batches]), model, loss, optimizer)
-    assert config.arrangement.inexact == {2}
-    assert config.arrangement.batch(2)["labels"].tolist() == [*Y[16:].tolist(), -100, -100, -100]
 
 
 def test_updates_are_chosen_by_kind() -> None:
@@ -290,21 +284,30 @@ def test_a_program_that_is_wrong_only_in_the_last_update_is_refused(
 
 
 @pytest.mark.extended
+def test_the_line_before_paying_names_the_updates_that_differ(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    UserObjects(describe_texts(Tagger(lambda logits: (logits - 1).pow(2).mean()))).compile(tmp_path)
+    printed = join_lines("".join(capsys.readouterr()))
+    assert re.search(r"This training differs from PyTorch's in 4 of 5 updates, .* by up to [\d.]+%", printed)
+    assert "This step agrees" not in printed
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("has_norm", "options", "line"),
     [
         (False, {}, "This step agrees with PyTorch's in 5 compared updates"),
         (True, {"drop_last": True}, "This step agrees"),
-        (True, {}, r"This training differs from PyTorch's in 2 of 6 updates, .* by up to [\d.]+%(.|\n)*drop_last=True"),
+        (True, {}, r"This step agrees(.|\n)*a step program for each of their 2 shapes"),
         (False, {"shuffle": True}, r"full batches of 8 from 21 shuffled samples.\nThis step agrees"),
     ],
 )
-def test_the_line_before_paying_claims_agreement_only_if_no_update_is_known_to_differ(
+def test_the_line_before_paying_claims_agreement_if_no_update_is_known_to_differ(
     has_norm: bool, options: dict[str, bool], line: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     model = nn.Sequential(nn.BatchNorm1d(4) if has_norm else nn.Identity(), nn.Linear(4, 2))
     UserObjects(describe_rows(model, cross_entropy, **options)).compile(tmp_path)
     printed = "".join(capsys.readouterr())
     assert re.search(line, join_lines(printed))
-    assert ("This step agrees" in printed) == ("This step agrees" in line)
     assert "the same" not in printed

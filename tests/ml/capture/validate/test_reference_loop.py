@@ -250,7 +250,7 @@ def test_the_program_keeps_its_activations_only_in_a_quarter_of_the_available_me
 
     keeping = choose(1 << 40)
     assert keeping.gas == program.gas
-    assert [choose(4 * keeping.size - 4), choose(4 * keeping.size)] == [None, keeping]
+    assert [choose(4 * keeping.size - 4), choose(4 * keeping.size)] == [True, keeping]
 
 
 @pytest.mark.parametrize(("spare_bytes", "files"), [(63, 1), (64, 0)])

@@ -282,11 +282,11 @@ def test_a_restart_with_other_random_frozen_weights_loads_the_result(notebook: N
 
 
 def test_every_call_announces_a_known_difference(notebook: Notebook, capsys: pytest.CaptureFixture[str]) -> None:
-    model = nn.Sequential(nn.BatchNorm1d(4), nn.Linear(4, 2))
+    model = nn.Sequential(nn.AdaptiveAvgPool1d(1), nn.Flatten(), nn.Linear(4, 2))
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1, momentum=0.9)
-    loader = DataLoader(TensorDataset(torch.randn(21, 4), torch.arange(21) % 2), 8)
+    loader = DataLoader([(torch.randn(2, 4, length), torch.arange(2)) for length in range(1, 10)], None)
     more = {"epochs": 1, "advance": True, "accept": "padding"} | notebook.terms
     for _ in range(3):
         with pytest.warns(TrainingDiffers):
             solvent.train(model, nn.CrossEntropyLoss(), optimizer, loader, **more)
-        assert "".join(capsys.readouterr()).count("differs from PyTorch's in 1 of 3 updates") == 1
+        assert "".join(capsys.readouterr()).count("differs from PyTorch's in 8 of 9 updates") == 1

@@ -1,6 +1,6 @@
 """Several datasets in a trainer of Sentence Transformers, which takes each batch from one of them.
 
-All steps run one program. So the datasets must share their loss, and their columns may differ only by name.
+All steps compute one loss. So the datasets must share it, and their columns may differ only by name.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def find_shared_loss(trainer: Any) -> dict[str, nn.Module]:
 def rename_like(trainer: Any, batch: dict[str, Any], first: Mapping[str, Any]) -> dict[str, Any]:
     """Return a batch with the dataset's and the columns' names of the ``first``. The loss takes columns by position.
 
-    :raises UnsupportedTrainer: if the two batches need different programs.
+    :raises UnsupportedTrainer: if the two batches need different losses.
     """
     if not isinstance(trainer.train_dataset, dict) or not hasattr(trainer, "collect_features"):
         return batch
@@ -49,18 +49,18 @@ def rename_like(trainer: Any, batch: dict[str, Any], first: Mapping[str, Any]) -
         raise UnsupportedTrainer(
             f"the dataset {first[DATASET_NAME]!r} has one {type(first_loss).__name__} and {batch[DATASET_NAME]!r} has "
             f"{'another' if type(loss) is type(first_loss) else 'one'} {type(loss).__name__}, but all steps of a task "
-            f"run one program: give all datasets the same loss object, {IN_TURN}"
+            f"compute one loss: give all datasets the same loss object, {IN_TURN}"
         )
     if _describe(batch) != _describe(first):
         raise UnsupportedTrainer(
             f"the datasets in train_dataset give different inputs ({_list_columns(trainer)}), but all steps of a task "
-            f"run one program: give all the same number of columns, type of label, and routes, {IN_TURN}"
+            f"compute one loss: give all the same number of columns, type of label, and routes, {IN_TURN}"
         )
     for method in READS_BATCHES:
         if is_users_hook(trainer, method):
             raise UnsupportedTrainer(
                 f"{type(trainer).__name__} overrides {method}, which can tell the datasets in train_dataset apart, but "
-                f"all steps of a task run one program: concatenate the datasets, {IN_TURN}"
+                f"all steps of a task compute one loss: concatenate the datasets, {IN_TURN}"
             )
     renamed = dict(zip(first, batch.values(), strict=True))
     if DATASET_NAME in first:
