@@ -19,11 +19,18 @@ from solvent.cli.task.report import say_compiled
 from solvent.machine.sizes import format_size
 from solvent.ml import training
 from solvent.ml.backend.inputs.kept_bundles import copy_bundle
-from solvent.ml.submitter.pricing.block_space import build_placeholder, describe_refusals, get_preset_block, load_of
+from solvent.ml.submitter.pricing.block_space import (
+    Load,
+    build_placeholder,
+    describe_refusals,
+    get_preset_block,
+    list_loads,
+)
 from solvent.ml.submitter.tasks.private_tasks import keeps_samples_local
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.agreement import describe_training
 from solvent.ml.training.local_tensors import move_local_tensors_out
+from solvent.ml.training.program_limit import ProgramLimit, limiting_programs
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Options
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -39,9 +46,14 @@ if TYPE_CHECKING:
 @click.argument("file", type=ExistingPath(dir_okay=False))
 @capture_options
 @option("--out", type=UserPath(file_okay=False), help="Write the compiled task to this folder.")
+@option(
+    "--one-program",
+    is_flag=True,
+    help="Use one step program for all batches, as tolerant mode and runtime version 7 require.",
+)
 @VERBOSE
 @JSON
-def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **options: Any) -> None:
+def compile_file(file: Path, out: Path | None, one_program: bool, as_json: bool, verbose: bool, **options: Any) -> None:
     """Compile FILE, and show its operators, memory and time. Nothing is submitted.
 
     FILE is a Python task file, or a model archive from torch.export (.pt2) or ONNX (.onnx). For an archive, options
@@ -49,7 +61,8 @@ def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **o
     """
     steps = options.pop("steps")
     batch_size = options.pop("batch_size")
-    with tempfile.TemporaryDirectory() as folder:
+    limit = ProgramLimit.REQUESTED if one_program else ProgramLimit.NONE
+    with tempfile.TemporaryDirectory() as folder, limiting_programs(limit):
         has_own_files = out is not None and any(out.glob("*")) and not (out / training.bundle.RECORD_FILE).exists()
         bundle = capture(file, Path(folder) if out is None or has_own_files else out, steps, batch_size, options)
         if out is not None and has_own_files:
@@ -58,10 +71,7 @@ def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **o
         outline = training.local.outline(bundle)
         updates = len(bundle.update_ends)
         description = [*describe_training(bundle), bundle.unpadding_note]
-        submission = build_placeholder(b"", bundle.record.train, bundle.record.init)
-    recompute = prefers_recomputation(check_bytes(submission.program))
-    version = max(newest_version(), outline.rules)
-    load = load_of(submission, outline.distinct_nodes, Options(recompute=recompute), version)
+    load = _find_largest_load(bundle, max(newest_version(), outline.rules))
     too_large = describe_refusals(load)
     if as_json:
         print_json({**asdict(outline), "too_large": too_large})
@@ -76,6 +86,8 @@ def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **o
         ["updates", f"{updates:,}"],
         ["time on one core", f"about {show_duration(outline.seconds)}, {time_source}"],
     ]
+    if outline.step_programs > 1:
+        rows.insert(0, ["step programs", f"{outline.step_programs}; nodes and memory are those of the largest"])
     if verbose:
         rows += [
             ["gas of a step", f"{outline.gas_of_step:,}"],
@@ -93,6 +105,16 @@ def compile_file(file: Path, out: Path | None, as_json: bool, verbose: bool, **o
         say(f"The layers that stay local are in {secret_file}. Keep it secret, and back it up: the result needs it.")
     if out:
         say(f"Run it locally: solvent task run {out}")
+
+
+def _find_largest_load(bundle: Bundle, version: int) -> Load:
+    """Return the load of that call of a bundle's submission which is hardest to fit into a block."""
+    record, steps = bundle.record, bundle.programs
+    submission = build_placeholder(b"", record.train, record.init)
+    distinct_nodes = steps.first.distinct_nodes + check_bytes(record.init).distinct_nodes
+    options = Options(recompute=any(map(prefers_recomputation, steps.programs)))
+    loads = list_loads(submission, distinct_nodes, record.train, options, version)
+    return max(loads, key=lambda load: (bool(describe_refusals(load)), load.weight))
 
 
 def _copy_beside(bundle: Bundle, out: Path) -> None:

@@ -16,7 +16,9 @@ from solvent.client import Client
 from solvent.ml.submitter.accounting.budget import estimate_fees
 from solvent.ml.submitter.engine.compilation import require_known_first_step
 from solvent.ml.submitter.pricing.offer import make_offer
+from solvent.ml.submitter.pricing.program_limits import choose_limit
 from solvent.ml.submitter.tasks.private_tasks import explain_allowlist_shortage, resolve_allowlist
+from solvent.ml.training.program_limit import limiting_programs
 
 
 @click.command(cls=Command, sections=SECTIONS)
@@ -31,14 +33,15 @@ def estimate(file: Path | str, url: str, as_json: bool, verbose: bool, **options
     steps = options["steps"]
     batch_size = options["batch_size"]
     with (
-        opened(file, reach=request.hosting.reach, steps=steps, batch_size=batch_size) as bundle,
         Client(url) as client,
+        limiting_programs(choose_limit(client, request)),
+        opened(file, reach=request.hosting.reach, steps=steps, batch_size=batch_size) as bundle,
     ):
         require_known_first_step(client, bundle, request.start)
         offer = make_offer(client, bundle, request)
         allowlist = resolve_allowlist(client, request.readers)
         fees = estimate_fees(client, request, offer.spec, offer.bundle, offer.bundle.record.init, options=offer.options)
-        maximum = offer.estimate.escrow + fees
+        maximum = offer.estimate.escrow + offer.needs.program_deposits + fees
         if as_json:
             print_json(offer_document(offer, allowlist, maximum, request))
         else:

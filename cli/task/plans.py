@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from solvent.cli.output import explain, print_json, print_table, say, show_amount
 from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.output_files import keeping_foreign
-from solvent.cli.task.report import FULL_ASSURANCE, describe_price, pluralize
+from solvent.cli.task.report import FULL_ASSURANCE, describe_price, describe_program_deposits, pluralize
 from solvent.development import is_own_chain
 from solvent.errors import RpcFailed, UnknownTask
 from solvent.following import fetch_losses
@@ -30,7 +30,6 @@ from solvent.ml.submitter.tasks.private_tasks import (
 from solvent.ml.training.precision.int8_programs import uses_int8
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.text.times import show_duration
 
 if TYPE_CHECKING:
@@ -50,7 +49,7 @@ def show_readers(run: Run) -> Allowlist | None:
     bundle = run.builder.bundle
     is_local = keeps_samples_local(bundle)
     comparison_note = ""
-    if is_local or uses_int8(check_bytes(bundle.record.train)):
+    if is_local or any(map(uses_int8, bundle.programs.programs)):
         comparison_note = bundle.comparison_note
     missing_workers = explain_allowlist_shortage(run.client, allowlist, run.request.verifiers)
     explain(missing_workers, comparison_note, describe_readers(allowlist, is_local))
@@ -76,6 +75,7 @@ def show_quote(run: Run) -> None:
     deposits = show_amount(quote.deposits, "up")
     say(f"The tasks cost up to {task_costs}; submitting them costs up to {fees} in fees.")
     say(f"Listing fees of up to {deposits} are held meanwhile, and refunded as tasks settle.")
+    explain(describe_program_deposits(quote.program_deposits))
 
 
 def _print_stages(run: Run) -> None:

@@ -283,7 +283,7 @@ def _show_start(offer: Offer) -> None:
     weights = None if offer.options.base_url else _find_initial_weights(offer)
     say_compiled(describe_training(bundle), weights)
     explain(bundle.unpadding_note)
-    if offer.spec.base and uses_int8(check_bytes(bundle.record.train)):
+    if offer.spec.base and any(map(uses_int8, bundle.programs.programs)):
         say("The error of int8 was checked with the file's own weights, not with those that this task starts from.")
     explain(offer.needs.base_model)
 
@@ -318,6 +318,14 @@ def _print_fees(offer: Offer, is_private: bool, shows_gas: bool) -> None:
         print_table("", ["", ">gas", ">fee"], rows)
     else:
         print_table("", ["", ">fee"], [[label, fee] for label, _, fee in rows])
+    explain(describe_program_deposits(offer.needs.program_deposits))
+
+
+def describe_program_deposits(amount: int) -> str:
+    """Return a sentence on the deposits for a task's further step programs; empty without any."""
+    if not amount:
+        return ""
+    return f"Storing the step programs holds up to {show_amount(amount, 'up')}, until their task is submitted."
 
 
 def _describe_audits(offer: Offer) -> str:

@@ -13,8 +13,10 @@ from solvent.cli.task import options as shared
 from solvent.cli.task.local import device_options, opened
 from solvent.cli.task.options import BATCH_SIZE, COUNT, JSON, ExistingPath
 from solvent.cli.task.report import relative_error
+from solvent.ml.submitter.pricing.program_limits import require_within_limit
 from solvent.ml.submitter.pricing.task_terms import DEFAULT_TOLERANT_INTERVAL
 from solvent.ml.submitter.request import DEFAULT_TOLERANCE
+from solvent.ml.training.program_limit import ProgramLimit, limiting_programs
 from solvent.runtime.market_parameters import DEV_MARKET, PARTS
 from solvent.runtime.vm.noise import is_fit
 
@@ -38,7 +40,8 @@ def measure_tolerance(
     from solvent.ml.tolerant.fitness import judge_segment
 
     tolerances = {precision: round(PARTS * tau_max) for precision, tau_max in DEFAULT_TOLERANCE.items()}
-    with opened(program, batch_size=batch_size) as bundle:
+    with limiting_programs(ProgramLimit.TOLERANT), opened(program, batch_size=batch_size) as bundle:
+        require_within_limit(bundle, ProgramLimit.TOLERANT)
         measurements = judge_segment(bundle, tolerances, after, segment, options["threads"], options["device"])
     documents: dict[str, dict[str, Any]] = {}
     rows = []

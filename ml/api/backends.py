@@ -14,8 +14,10 @@ from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.engine.cache_limit import prune_weights, pruning_on_refusal
 from solvent.ml.submitter.engine.publication import require_consent_unless_resumable
 from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.pricing.program_limits import choose_limit
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import connect
+from solvent.ml.training.program_limit import ProgramLimit, limiting_programs
 from solvent.runtime.pallets import tasks
 
 if TYPE_CHECKING:
@@ -33,7 +35,8 @@ def training_locally(device: str, request: Request, **fields: Any) -> Iterator[B
     from solvent.ml.local.held_results import Workspace, find_held
 
     validate_local(request)
-    with pruning_afterwards():
+    limit = ProgramLimit.PRIVATE if request.readers else ProgramLimit.NONE  # a certificate shows the programs' order
+    with pruning_afterwards(), limiting_programs(limit):
         held = find_held(fields["model"])
         workspace = held.workspace if held else Workspace()
         call = Call(folder=workspace.make_folder(), **fields)
@@ -51,7 +54,7 @@ def training_on_network(
     with connected(account) as (secret_key, client):
         require_consent_unless_resumable(client, request)
         payer = Payer(secret_key, client, request, budget, name)
-        with pruning_on_refusal(), holding_weights() as folder:
+        with pruning_on_refusal(), limiting_programs(choose_limit(client, request)), holding_weights() as folder:
             yield NetworkBackend(PaidCall(payer=payer, folder=folder, **fields))
 
 

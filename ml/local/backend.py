@@ -50,7 +50,6 @@ from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks import TaskSpec
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.text.terminal import print_line
 
 UNSEEDED = (
@@ -201,7 +200,7 @@ class LocalBackend(Backend):
         except SolventError:  # the real compilation reports it
             return
         is_final = objects.config.fix_numbers is None  # or the comparison may lead to another program
-        inputs = {(check_bytes(form.record.train).root, bundle.record.data_root) for form in bundle.forms}
+        inputs = {(form.program_root, bundle.record.data_root) for form in bundle.forms}
         scalars_root = tensor_root(bundle.scalars)
         possible = [
             task_id

@@ -23,6 +23,7 @@ from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.devices import gpu_number, open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.spare_memory import compute_spare_memory
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.local.folders import LocalResult, build_local_spec
 from solvent.ml.local.saved_states import SavedStates, prune_states, states_folder
 from solvent.ml.progress import Advance, stage
@@ -39,6 +40,7 @@ from solvent.runtime.hashing import HASH_BYTES, split_hashes
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import TaskSpec, compute_task_id, segment_job
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.vm.schedule import Schedule, compute_schedule, prefers_recomputation
 from solvent.text.terminal import print_line
 from solvent.text.user_warnings import warn_user
@@ -112,10 +114,10 @@ class LocalRun:
         self._unit = "updates" if label == "training" else "batches"
         self._device = device
         self._backend = open_backend(device, threads or count_cores())
-        self._program = check_bytes(record.train)
+        self._programs = bundle.programs
         self._show: Advance = lambda *_: None
 
-        self._metrics = _allocate_metrics(self._program, record.steps)
+        self._metrics = _allocate_metrics(self._programs.first, record.steps)
         self._known_steps = 0
         """The steps whose metrics and roots are recorded."""
         self._roots: list[bytes] = []
@@ -193,10 +195,10 @@ class LocalRun:
 
     @cached_property
     def _runner(self) -> StepRunner:
-        schedule = _choose_fast_schedule(self._program) if gpu_number(self._device) is None else None
-        executor = Executor(self._program, backend=self._backend, recompute=schedule)
+        schedules = _choose_fast_schedules(self._programs) if gpu_number(self._device) is None else None
+        executor = StepExecutor(self._programs, backend=self._backend, recompute=schedules)
         job = segment_job(self.spec, [b""], 1)
-        return StepRunner(self._program, job, read_inputs(self.bundle), executor=executor)
+        return StepRunner(self._programs, job, read_inputs(self.bundle), executor=executor)
 
     def _initialize(self) -> Tensors:
         """Return the state after step 0."""
@@ -214,7 +216,7 @@ class LocalRun:
         state = self._copy[0] = note_roots(self._initialize())
         if not self._roots:
             self._roots.append(compute_state_root(state))
-        return {name: state[name] for name in find_untouched(self._program)}
+        return {name: state[name] for name in find_untouched(self._programs.first)}
 
     def _go_to(self, target: int) -> None:
         """Make the state after a step resident."""
@@ -296,8 +298,8 @@ class LocalRun:
 
     @cached_property
     def _changing_bytes(self) -> int:
-        untouched = find_untouched(self._program)
-        return sum(kind.bytes for name, _, kind in self._program.state if name not in untouched)
+        untouched = find_untouched(self._programs.first)
+        return sum(kind.bytes for name, _, kind in self._programs.first.state if name not in untouched)
 
     def _is_worth_saving(self, least_seconds: float) -> bool:
         return self._unsaved_seconds >= max(least_seconds, self._changing_bytes / SAVED_BYTES_PER_SECOND)
@@ -346,11 +348,16 @@ def _allocate_metrics(program: CheckedProgram, steps: int) -> Tensors:
     return {name: np.zeros((steps, *kind.shape), DTYPES[kind.dtype]) for name, kind in kinds.items()}
 
 
-def _choose_fast_schedule(program: CheckedProgram) -> Schedule | None:
-    """Return the schedule of a large step that keeps its activations, if there is memory for them."""
+def _choose_fast_schedules(steps: StepPrograms) -> list[Schedule] | None:
+    """Return the schedules of large steps that keep their activations, if there is memory for them."""
     memory = available_memory()
-    if not prefers_recomputation(program) or not compute_spare_memory(memory):
+    if not any(map(prefers_recomputation, steps.programs)) or not compute_spare_memory(memory):
         return None
-    keeping = compute_schedule(program, kept_bytes=program.value_bytes)
     allowed = max(MEMORY_SHARE * memory, compute_spare_memory(memory))
-    return keeping if keeping is not None and keeping.size - keeping.read_only <= allowed else None
+    schedules = []
+    for program in steps.programs:
+        keeping = compute_schedule(program, kept_bytes=program.value_bytes)
+        if keeping is None or keeping.size - keeping.read_only > allowed:
+            return None
+        schedules.append(keeping)
+    return schedules

@@ -86,7 +86,8 @@ def reopen_run(states: Path, device: str, workspace: Workspace) -> tuple[LocalRu
     :raises SolventError: or `OSError`, if its inputs are gone or damaged.
     """
     folder = states / INPUTS_FOLDER
-    lineage: _StoredRuns = decode((folder / RUNS_FILE).read_bytes(), _StoredRuns)
+    stored_runs = (folder / RUNS_FILE).read_bytes()
+    lineage: _StoredRuns = decode(stored_runs, _StoredRuns, max_bytes=len(stored_runs))  # each run adds its programs
     *earlier, last = lineage.runs
     ancestors: list[LocalResult] = []
     base = None

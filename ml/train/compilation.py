@@ -55,7 +55,7 @@ def read_tried_format(bundle: Bundle) -> ModelFormat | None:
 
 def _list_updated(bundle: Bundle) -> set[str]:
     """Return the names of the model's tensors that a step writes to."""
-    untouched = find_untouched(check_bytes(bundle.record.train))
+    untouched = find_untouched(bundle.programs.first)
     return {tensor.name for tensor in bundle.record.model_tensors if tensor.state not in untouched}
 
 
@@ -125,7 +125,7 @@ def _compile_continuation(backend: Backend, objects: UserObjects, start: Start) 
         if continuation is None:  # only a task with an init program can fix the model's current files
             return None
         fitted, previous_program = continuation
-        if check_bytes(fitted.record.train).root != previous_program:  # the same program is not compared again
+        if fitted.program_root != previous_program:  # the same program is not compared again
             return _compare_with_pytorch(call, objects, bundle)
     except IncompatibleStart:
         return None

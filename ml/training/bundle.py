@@ -23,7 +23,7 @@ import numpy as np
 from solvent.connection.blobs import root_of_file
 from solvent.formats.half_precision import find_halves, join_name, split_name
 from solvent.formats.model_format import PLAIN, ModelFormat, decode_format, read_format, with_format
-from solvent.formats.step_programs import check_steps, find_largest, hash_steps, map_steps
+from solvent.formats.step_programs import MAX_PACKED_BYTES, check_steps, hash_steps, map_steps
 from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
@@ -70,8 +70,11 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import DataSource, Field
 from solvent.runtime.vm.plan import StepPrograms
+from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES
 
 DATA_FILE, TEST_FILE, SCALARS_FILE, RECORD_FILE = "data.safetensors", "test.safetensors", "scalars.bin", "bundle.task"
+MAX_RECORD_BYTES = MAX_PACKED_BYTES + 3 * MAX_EXACT_PROGRAM_BYTES
+"""The size limit of a bundle's record: its step programs, two others, and the hyperparameters."""
 FORMAT_FILE = "format.txt"
 MAY_STOP_FILE = "may-stop"
 """An empty file that stands for ``TrainingConfig.may_stop``."""
@@ -117,6 +120,7 @@ class ComparisonRecord:
     summary: str = ""
     loop: str = ""
     refusals: Sequence[Difference] = ()
+    shows_lengths: bool = False
 
 
 class BundleRecord(Record):
@@ -181,7 +185,7 @@ class Bundle:
     def open(cls, folder: Path) -> Bundle:
         """Read a bundle's record. Raises `ArtifactError` where there is none."""
         try:
-            return cls(folder, decode((folder / RECORD_FILE).read_bytes(), BundleRecord))
+            return cls(folder, decode((folder / RECORD_FILE).read_bytes(), BundleRecord, MAX_RECORD_BYTES))
         except (OSError, CodecError) as error:
             raise ArtifactError(
                 f"{folder} is not a compiled task; create one with `solvent task compile --out`: {error}"
@@ -202,6 +206,11 @@ class Bundle:
         """Count the scalar operations of all the bundle's steps."""
         return self.programs.count_operations(0, self.record.steps)
 
+    @property
+    def mean_step_operations(self) -> int:
+        """Count the scalar operations of an average step."""
+        return self.operations // self.record.steps
+
     def read(self, name: str) -> bytes:
         return (self.folder / name).read_bytes()
 
@@ -213,6 +222,12 @@ class Bundle:
     def data_file(self) -> Path:
         """Return the path of the training samples. `data` loads them all into memory."""
         return self.folder / DATA_FILE
+
+    @cached_property
+    def data_blob(self) -> bytes:
+        """The root of the file of training samples."""
+        with stage("hashing the data file"):
+            return root_of_file(self.data_file)
 
     @property
     def scalars(self) -> bytes:
@@ -349,7 +364,7 @@ class Bundle:
         return orders
 
     def _read_forms(self, path: Path) -> list[Bundle]:
-        stored: ProgramForms = decode(path.read_bytes(), ProgramForms)
+        stored: ProgramForms = decode(path.read_bytes(), ProgramForms, 2 * MAX_RECORD_BYTES)
         programs = list(dict.fromkeys([stored.padded, stored.unpadded]))
         if self.halves:
             programs = [_narrow_steps(program, frozenset(self.halves.items())) for program in programs]
@@ -385,6 +400,11 @@ class Bundle:
     def refusals(self) -> list[Difference]:
         """Return the differences from the user's own training that a training call refuses, unless it accepts them."""
         return [Difference(Kind(kind), text) for kind, text in self._comparison().get("refusals", ())]
+
+    @property
+    def shows_lengths(self) -> bool:
+        """Whether the order of the step programs shows how long the sequences of each step are."""
+        return bool(self._comparison().get("shows_lengths", False))
 
     @property
     def assumption(self) -> str:
@@ -466,8 +486,6 @@ class Bundle:
         scalars_root = tensor_root(self.scalars)
         order = choose_order(record.scalar_names, terms.order_seed)
         source = DataSource(record.data_root, record.samples, record.fields, order, record.batch_size)
-        with stage("hashing the data file"):
-            data_blob = root_of_file(self.data_file)
         return TaskSpec(
             salt=terms.salt,
             program=self.program_root,
@@ -477,7 +495,7 @@ class Bundle:
             first_step=terms.first_step,
             seed=terms.seed,
             data=source,
-            data_blob=data_blob,
+            data_blob=self.data_blob,
             scalar_names=record.scalar_names,
             scalars_root=scalars_root,
             scalars_blob=scalars_root,
@@ -585,13 +603,13 @@ class Bundle:
         """Return the mean loss on the test set, or on ``batches`` of it, in training mode (with dropout).
 
         Only full batches count, and none whose loss is NaN for lack of labels. Fewer samples are repeated to fill one.
-        They run the most expensive program, which reads a whole batch. Returns None without a test set.
+        They run the first program, which reads a whole batch. Returns None without a test set.
         """
         size, count = self.record.batch_size, self.record.test_samples
         if count == 0:
             return None
         record = self.matching(state).record
-        test, train = self._test_fields(), find_largest(check_steps(record.train))
+        test, train = self._test_fields(), check_steps(record.train).first
         executor, job = Executor(train, threads), standalone_job(train, record.scalar_names)
         scalars = np.frombuffer(self.scalars, "<f4", len(record.scalar_names))  # of the update, which is thrown away
         losses = []

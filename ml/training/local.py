@@ -12,10 +12,12 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
+from solvent.formats.step_programs import find_largest
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.placement import place_compactly
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment
@@ -26,6 +28,8 @@ from solvent.ml.training.updates import choose_order
 from solvent.ml.training.weights.start_weights import Weights, describe_weights
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
+from solvent.runtime.pallets.tasks.outlines import PLAN
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.required_version import UPLOADED_START
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
@@ -47,7 +51,8 @@ class Outline:
     """A summary of a compiled task.
 
     Gas is in units, and memory in bytes. ``seconds`` are for one core of this machine: measured, or estimated from gas
-    if ``timed`` is false. The task needs runtime version ``rules`` or later, which introduced ``newest``.
+    if ``timed`` is false. The task needs runtime version ``rules`` or later, which introduced ``newest``. Of several
+    step programs, ``operators``, ``nodes`` and ``gas_of_step`` describe the most expensive one.
     """
 
     operators: dict[str, int]
@@ -55,7 +60,7 @@ class Outline:
     program_bytes: int
     init_bytes: int
     distinct_nodes: int
-    """Nodes of both programs that differ from all earlier ones in operator, attributes or types, and so cost more."""
+    """Nodes of all programs that differ from all earlier ones in operator, attributes or types, and so cost more."""
     memory: int
     state: int
     gas_of_step: int
@@ -79,18 +84,21 @@ class Outline:
     """How many updates are known to differ from PyTorch's, and why; empty if none is."""
     assumption: str = ""
     """What the user's own loop is assumed to do; empty if nothing."""
+    step_programs: int = 1
+    """The number of programs among which the steps choose, one for each shape of a batch."""
 
 
 def outline(bundle: Bundle) -> Outline:
     """Summarise a task's requirements. Runs a few steps to time it."""
     record = bundle.record
-    train, init = programs(bundle)
+    steps, init = bundle.programs, check_bytes(record.init)
+    train = find_largest(steps)
     weights = describe_weights(init)
-    newest = max(train.newest, init.newest, *([UPLOADED_START] if weights.brought else []))
+    newest = max(program.newest for program in (*steps.programs, init))
+    newest = max([newest, *([UPLOADED_START] if weights.brought else []), *([PLAN] if steps.plan else [])])
     operators: dict[str, int] = {}
     for node in train.program.nodes:
         operators[node.op] = operators.get(node.op, 0) + 1
-    instructions = [build_instruction(train, node) for node in range(len(train.program.nodes))]
     timed = bundle.has_weights and step_time(train) / OPERATIONS_PER_SECOND < LONGEST_STEP
     step = time_step(bundle, train, init) if timed else step_time(train) / OPERATIONS_PER_SECOND
     return Outline(
@@ -98,12 +106,12 @@ def outline(bundle: Bundle) -> Outline:
         nodes=len(train.program.nodes),
         program_bytes=len(record.train),
         init_bytes=len(record.init),
-        distinct_nodes=train.distinct_nodes + init.distinct_nodes,
-        memory=(require_schedule(train) if prefers_recomputation(train) else place_compactly(train, instructions)).size,
+        distinct_nodes=sum(program.distinct_nodes for program in (*steps.programs, init)),
+        memory=_measure_memory(steps),
         state=sum(kind.bytes for _, _, kind in train.state),
         gas_of_step=gas_units(train.gas),
-        gas=gas_units(train.gas * record.steps) + gas_units(init.gas),
-        seconds=step * record.steps,
+        gas=gas_units(bundle.operations) + gas_units(init.gas),
+        seconds=step * bundle.operations / max(train.gas, 1),
         timed=timed,
         samples=record.samples,
         batch_size=record.batch_size,
@@ -116,11 +124,23 @@ def outline(bundle: Bundle) -> Outline:
         weights=weights,
         difference=bundle.difference,
         assumption=bundle.assumption,
+        step_programs=len(steps.programs),
     )
 
 
+def _measure_memory(steps: StepPrograms) -> int:
+    """Return the bytes of the largest step."""
+    if any(map(prefers_recomputation, steps.programs)):
+        return max(require_schedule(program).size for program in steps.programs)
+    sizes = []
+    for program in steps.programs:
+        instructions = [build_instruction(program, node) for node in range(len(program.program.nodes))]
+        sizes.append(place_compactly(program, instructions).size)
+    return max(sizes)
+
+
 def programs(bundle: Bundle) -> tuple[CheckedProgram, CheckedProgram]:
-    """(train, init), checked as the chain does."""
+    """Return (train, init) of a bundle with one step program. Raises `ProgramError` if it has several."""
     train, init = (check_program(decode_program(data)) for data in (bundle.record.train, bundle.record.init))
     return train, init
 
@@ -182,8 +202,7 @@ def run_locally(
     bundle: Bundle, seed: int, threads: int, on_step: OnStep, device: str = "cpu", course: StepRange | None = None
 ) -> tuple[bytes, Tensors]:
     """Initialise and train, or resume from a state. Returns the final state's root, and the state."""
-    train = check_program(decode_program(bundle.record.train))
-    job, inputs = local_job(bundle, train, seed)
+    job, inputs = local_job(bundle, bundle.programs, seed)
     backend = open_backend(device, threads)
     state = bundle.start if course is None else course.start
     if course is not None:
@@ -192,7 +211,7 @@ def run_locally(
     if bundle.record.init:
         init = check_program(decode_program(bundle.record.init))
         state = Executor(init, backend=backend).run_step(state, job, 0, {}, inputs.scalars(0)).state
-    state = run_segment(Executor(train, backend=backend), inputs, state, on_step)
+    state = run_segment(StepExecutor(bundle.programs, backend=backend), inputs, state, on_step)
     return compute_state_root(state), state
 
 

@@ -31,6 +31,8 @@ class ProgramLimit(StrEnum):
     TOLERANT = "tolerant"
     OLD_RUNTIME = "old-runtime"
     """The network's runtime is older than step plans."""
+    REQUESTED = "requested"
+    """The user has asked for one program, to submit the compiled task under one of the other limits."""
 
     def allows(self, shape_count: int, length_count: int) -> bool:
         """Return whether recorded batches may keep so many shapes, among whose rows are so many lengths."""
@@ -59,6 +61,7 @@ _REASONS = {
     ProgramLimit.SHARDS: "shards have a step program for only one shape",
     ProgramLimit.TOLERANT: "tolerant mode has a step program for only one shape",
     ProgramLimit.OLD_RUNTIME: "this network's runtime takes a step program for only one shape",
+    ProgramLimit.REQUESTED: "--one-program allows a step program for only one shape",
 }
 _LIMIT = ContextVar("program_limit", default=ProgramLimit.NONE)
 

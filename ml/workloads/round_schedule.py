@@ -16,15 +16,18 @@ from typing import Final, Literal, TypeVar
 
 import numpy as np
 
+from solvent.formats.step_programs import unpack_steps
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.backend.trained_state import MODEL
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
 from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.pricing.program_limits import require_within_limit
 from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.job import standalone_job
+from solvent.ml.training.program_limit import ProgramLimit, limiting_programs
 from solvent.ml.training.proof import build_copy_program, state_layout
 from solvent.ml.training.tensor_files import write_tensors
 from solvent.ml.training.tensors import Layout, Tensors
@@ -33,7 +36,6 @@ from solvent.ml.workloads.merging import Mix, merge_program, merge_start, optimi
 from solvent.ml.workloads.storage import InMemoryStartBundle, cut_samples, deal_samples, link_common, next_steps
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets.proofs.lineage import MAXIMUM_ORIGINS
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import MAX_INPUTS, check_program
 from solvent.runtime.vm.program import Program
 
@@ -151,9 +153,8 @@ class RoundSchedule:
                 "the model depends on the batch size, so it cannot warm up on one solver: merge by mean"
             )
         full_batch = self.undivided.record
-        return Bundle(
-            self.whole.folder, replace(self.whole.record, train=full_batch.train, batch_size=full_batch.batch_size)
-        )
+        train = unpack_steps(full_batch.train).programs[0]  # it draws its own batches, so none is short
+        return Bundle(self.whole.folder, replace(self.whole.record, train=train, batch_size=full_batch.batch_size))
 
     def steps_of(self, number: int) -> tuple[int, int]:
         """Return the first and last step of a round. Rounds count from 0."""
@@ -233,12 +234,12 @@ class RoundSchedule:
 
 def layout_of_state(bundle: Bundle) -> Layout:
     """Return the layout of a task's training state."""
-    return state_layout(check_bytes(bundle.record.train))
+    return state_layout(bundle.programs.first)
 
 
 def find_frozen(bundle: Bundle) -> frozenset[str]:
     """Return the tensors of the training state that no step changes."""
-    return find_untouched(check_bytes(bundle.record.train))
+    return find_untouched(bundle.programs.first)
 
 
 MEAN: Final = "mean"
@@ -267,9 +268,11 @@ def schedule_rounds(
     compile_for: Compile, folder: Path, shards: int, rounds: int | None = None, merging: Merging | None = None
 ) -> RoundSchedule:
     """Plan a training in ``folder``, choosing ``merging`` and ``rounds`` if omitted. Raises `InvalidRequest`."""
-    whole = compile_for(folder / WHOLE, shards)
-    scheme = make_scheme(whole.record.steps, shards, rounds, merging or suited_merging(whole, shards))
-    undivided = compile_for(folder / UNDIVIDED, 1) if scheme.alone else None
+    with limiting_programs(ProgramLimit.SHARDS):
+        whole = compile_for(folder / WHOLE, shards)
+        require_within_limit(whole, ProgramLimit.SHARDS)
+        scheme = make_scheme(whole.record.steps, shards, rounds, merging or suited_merging(whole, shards))
+        undivided = compile_for(folder / UNDIVIDED, 1) if scheme.alone else None
     return RoundSchedule(whole, scheme, folder, undivided)
 
 

@@ -103,7 +103,7 @@ def _read_embedded(init: CheckedProgram, names: set[str]) -> Tensors:
 
 def require_no_constants(bundle: Bundle) -> None:
     """Raise `InvalidRequest` if the training program of a private task has a tensor that could be data."""
-    for constant in _list_constants(check_bytes(bundle.record.train)):
+    for constant in _list_constants(bundle):
         raise InvalidRequest(
             f"{_describe(constant)}. That could be data, and everybody can read the program, even of a task with "
             f"`readers`. {REMEDY}: buffers travel encrypted"
@@ -116,7 +116,7 @@ def require_no_rows(bundle: Bundle, is_private: bool, include_data: bool) -> Non
         require_no_constants(bundle)
     if include_data:
         return
-    for constant in _list_constants(check_bytes(bundle.record.train)):
+    for constant in _list_constants(bundle):
         if _has_rows(constant, bundle):
             raise InvalidRequest(
                 f"{_describe(constant)}. It has rows of the data, and the certificate would publish them with the "
@@ -147,7 +147,12 @@ def _describe(constant: np.ndarray) -> str:
     return f"the step reads a tensor of {constant.size:,} numbers ({first}) that is not part of the model"
 
 
-def _list_constants(train: CheckedProgram) -> Iterator[np.ndarray]:
+def _list_constants(bundle: Bundle) -> Iterator[np.ndarray]:
+    for program in bundle.programs.programs:
+        yield from _list_joined(program)
+
+
+def _list_joined(train: CheckedProgram) -> Iterator[np.ndarray]:
     """Yield the flat tensors that a program joins from single numbers, except those that cannot be data."""
     lists: dict[int, np.ndarray] = {}
     read_whole = set[int]()

@@ -5,8 +5,6 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from solvent.runtime.pallets.tasks.programs import check_bytes
-
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
@@ -20,10 +18,9 @@ MINIMUM_EXACT_INTERVAL = 2
 
 def cheapest_interval(bundle: Bundle, steps: int) -> int:
     """Return the checkpoint interval that minimizes replay plus storage: 10 to 100 segments, none of one step."""
-    program = check_bytes(bundle.record.train)
-    state_bytes = sum(tensor_type.bytes for _, _, tensor_type in program.state)
+    state_bytes = sum(tensor_type.bytes for _, _, tensor_type in bundle.programs.first.state)
     # With n segments, the audits cost replay_cost / n and the checkpoints n * checkpoint_cost.
-    replay_cost = DEFAULT_AUDITS * program.gas * steps
+    replay_cost = DEFAULT_AUDITS * bundle.mean_step_operations * steps
     checkpoint_cost = KEPT_BYTE_OPERATIONS * state_bytes
     best_segments = math.isqrt(replay_cost // checkpoint_cost)
     segments = min(max(best_segments, 10), 100)

@@ -115,7 +115,7 @@ def fit_to_state(bundle: Bundle, start: Start, layout: Layout, state_label: str)
 
 def require_fit(bundle: Bundle, layout: Layout, state_label: str) -> None:
     """Raise `IncompatibleStart` if a bundle trains other tensors than a state with this ``layout`` has."""
-    own_layout = training.proof.state_layout(check_bytes(bundle.record.train))
+    own_layout = training.proof.state_layout(bundle.programs.first)
     for name in sorted({*own_layout, *layout}):
         if name.startswith("step.") and name not in layout and name.replace("step.", MODEL, 1) in layout:
             raise IncompatibleStart(

@@ -26,7 +26,6 @@ from solvent.ml.capture.user_step.eager import KEPT, set_step_counts
 from solvent.ml.capture.user_step.operation_digest import bytes_of
 from solvent.ml.training.hashing import get_root
 from solvent.ml.training.weights.start_weights import find_untouched
-from solvent.runtime.pallets.tasks.programs import check_bytes
 
 
 def read_optimizer_state(model: nn.Module, optimizer: Optimizer) -> dict[str, ParameterState]:
@@ -98,7 +97,7 @@ def load_optimizer(
     :returns: the cached roots of what was copied without rounding, by the identity of the optimizer's tensors.
     """
     assert trained.bundle is not None
-    untouched = find_untouched(check_bytes(trained.bundle.record.train))
+    untouched = find_untouched(trained.bundle.programs.first)
     names = {
         id(parameter): name
         for name, parameter in model.named_parameters()

@@ -87,7 +87,8 @@ def _answering(lines: Iterable[str], connection: Connection) -> Iterator[str]:
     for line in lines:
         if line.endswith(QUESTION):
             with suppress(EOFError, ConnectionError):  # it was killed, which its exit code shows
-                record: BundleRecord = decode(connection.recv_bytes(), training.bundle.BundleRecord)
+                files = training.bundle
+                record: BundleRecord = decode(connection.recv_bytes(), files.BundleRecord, files.MAX_RECORD_BYTES)
                 connection.send_bytes(bytes([may_compare(record)]))
         yield line.removesuffix(QUESTION)
 

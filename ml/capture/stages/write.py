@@ -80,6 +80,7 @@ def write_bundle(compilation: Compilation, folder: Path, caches_weights: bool) -
             summary=compilation.summary,
             loop=config.loop_name if compilation.compared.is_loop else "",
             refusals=compilation.refusals,
+            shows_lengths=config.arrangement is not None and config.arrangement.length_count > 1,
         )
         save_comparison(folder, comparison)
         # With local layers, a start tensor may be made from the secret map.

@@ -11,15 +11,17 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client, Outcome
 from solvent.errors import ExtrinsicUsurped
+from solvent.formats.step_programs import check_steps, unpack_steps
 from solvent.ml import training
 from solvent.ml.submitter.accounting.journal import Journal, PendingCall
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.inputs.base_models import find_best
-from solvent.ml.submitter.pricing.block_space import ENVELOPE_BYTES
+from solvent.ml.submitter.pricing.block_space import ENVELOPE_BYTES, list_storing_calls, measure_plan
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.tasks.keepers import places_data
 from solvent.ml.submitter.tasks.private_tasks import resolve_allowlist
 from solvent.ml.submitter.tasks.task_files import Hosting
+from solvent.reads.step_programs import read_first
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import to_ss58
@@ -196,7 +198,7 @@ def price_demand(client: Client, task_id: bytes) -> int:
     demand = disputes.DemandState(task_id, tasks.segment_count(task.spec), b"")
     if client.read(tasks.MODELS, task_id) is not None:
         return _price_answer(client, demand)
-    program = check_bytes(client.read(tasks.PROGRAMS, task.spec.program))
+    program = check_bytes(read_first(client.read, task.spec.program) or b"")
     is_private = bool(client.read(groups.READERS, task_id))
     size = sum(sealed_sizes(program)) if is_private else state_bytes(program)
     frozen = client.read(tasks.FROZEN, task_id)
@@ -256,8 +258,9 @@ def estimate_fees(  # noqa: PLR0913 - all that decides the fees
 
     network = client.read(system.PARAMETERS)
     train = bundle.record.train
-    start_sizes = [tensor_type.bytes for _, _, tensor_type in check_bytes(init or train).start_state]
+    start_sizes = [tensor_type.bytes for _, _, tensor_type in check_steps(init or train).first.start_state]
     calls = [*other_calls, measure_submission(client, request, spec, train, init, len(start_sizes), options)]
+    calls += [(len(encode(call)), tasks.weigh_storing(call)) for call in list_storing_calls(train, options)]
 
     urls_length = _measure_urls(request.hosting)
     if urls_length:
@@ -284,7 +287,7 @@ def estimate_demand(client: Client, offer: Offer) -> int:
     if client.read(system.RUNTIME_VERSION) >= tasks.MODELS_SINCE:
         return _allow_for_rise(compute_receipt_fees(client))
     record = offer.bundle.record
-    program = check_bytes(record.train)
+    program = offer.bundle.programs.first
     if offer.guarantee.omits_frozen:
         frozen = locate_frozen(program, check_bytes(record.init) if record.init else None)
         size = sum(list_changing_sizes(program, frozen))
@@ -309,12 +312,14 @@ def measure_submission(
     options: tasks.Options,
 ) -> tuple[int, int]:
     """Return the most bytes and weight of the call that submits a task with these programs."""
-    placeholder = tasks.Submit(encode(spec).ljust(SPEC_BYTES), train, init, (bytes(32),) * start_tensors)
-    length = len(encode(placeholder)) + len(options.base_url)
-    derived = derive_programs(spec, check_bytes(train), client.read(system.PARAMETERS).market.noise_replays)
-    distinct_nodes = sum(check_bytes(program).distinct_nodes for program in (train, init, *(derived or ())) if program)
+    plan_length, weight = measure_plan(train)
+    first = unpack_steps(train).programs[0]
+    placeholder = tasks.Submit(encode(spec).ljust(SPEC_BYTES), first, init, (bytes(32),) * start_tensors)
+    length = len(encode(placeholder)) + len(options.base_url) + plan_length
+    derived = derive_programs(spec, check_bytes(first), client.read(system.PARAMETERS).market.noise_replays)
+    distinct_nodes = sum(check_bytes(program).distinct_nodes for program in (first, init, *(derived or ())) if program)
     version = client.read(system.RUNTIME_VERSION)
-    weight = as_of(version, tasks.weigh_submission)(placeholder, distinct_nodes)
+    weight += as_of(version, tasks.weigh_submission)(placeholder, distinct_nodes)
     weight += as_of(version, tasks.weigh_options)(placeholder, options)  # nearly every task has requirements
 
     allowlist = resolve_allowlist(client, request.readers)
@@ -327,7 +332,7 @@ def measure_submission(
 
 def _measure_hosted(bundle: Bundle, init: bytes, options: tasks.Options) -> int:
     """Return the frozen bytes of a start state that its hub serves. It does so in every round of a run."""
-    train = check_bytes(bundle.record.train)
+    train = bundle.programs.first
     init_program = check_bytes(init) if init else None
     start = (init_program or train).start_state
     indexes = {index for index in locate_frozen(train, init_program) if index is not None}

@@ -26,7 +26,7 @@ class TaskSender:
     """The `Sender` of one task's calls. It records in the task's ``entry`` the call that pays.
 
     That is the call which is sent while the chain lacks the task: all others need the task to be there, except for
-    the probe that measures the clock, which is a remark or a cancellation.
+    the probe that measures the clock, which is a remark or a cancellation, and those that store step programs.
     """
 
     client: Client
@@ -42,7 +42,8 @@ class TaskSender:
         # The nonce is read first. If an earlier attempt's call arrives in between, the record then has that call's.
         signer = public_key(seed)
         call = PayingCall(signer, read_nonce(self.client, signer))
-        if not isinstance(args, system.Remark | tasks.Cancel) and not _is_on_chain(self.client, self.entry):
+        may_pay = not isinstance(args, system.Remark | tasks.Cancel | tasks.StoreProgram)
+        if may_pay and not _is_on_chain(self.client, self.entry):
             self.entry.may_be_paid = True
             self.entry.paying_call = call
             self.entry.sent_at = self.client.read(system.CLOCK)

@@ -67,8 +67,8 @@ class Builder:
         """The final states that are in memory, by root."""
         self._first_offers: dict[Job, Offer] = {}
         """The offers of jobs that continue no task of this run. `prepare` submits the very offer that was quoted."""
-        self._later_offers: dict[tuple[str, int], Offer] = {}
-        """The offers of all other jobs, by variant and number of steps. They serve only for pricing."""
+        self._later_offers: dict[tuple[str, int, int], Offer] = {}
+        """The offers of all other jobs, by variant, number of steps and place in the order. They are only priced."""
 
     @property
     def bundle(self) -> Bundle:
@@ -147,13 +147,18 @@ class Builder:
             self._first_offers[job] = make_offer(self.client, self.bundles[job.variant], request, self.worker_snapshot)
         return self._first_offers[job]
 
+    @cached_property
+    def _continuing_bundles(self) -> dict[str, Bundle]:
+        """The bundles without their init programs. Each hashes its samples once, however many parts are priced."""
+        return {variant: with_init(bundle, b"") for variant, bundle in self.bundles.items()}
+
     def _price_later_task(self, job: Job, first_step: int) -> Offer:
         steps = job.until - first_step
-        key = (job.variant, steps)
+        key = (job.variant, steps, first_step % len(self.bundles[job.variant].programs.order))
         if key not in self._later_offers:
             # The price does not depend on which task is continued, so placeholders stand for its id and final state.
             part = Part(bytes(32), EMPTY_STATE_ROOT, first_step, steps, None)
-            bundle = with_init(self.bundles[job.variant], b"")
+            bundle = self._continuing_bundles[job.variant]
             spec = spec_of(self.client, bundle, self.request, part)
             self._later_offers[key] = offer_for(self.client, bundle, spec, self.request, self.worker_snapshot)
         return self._later_offers[key]

@@ -86,7 +86,7 @@ def keep_frozen_weights(bundle: Bundle, task_id: bytes) -> None:
     start_file = bundle.folder / training.bundle.START_FILE
     if not start_file.exists():
         return
-    program = check_bytes(bundle.record.train)
+    program = bundle.programs.first
     init = check_bytes(bundle.record.init) if bundle.record.init else None
     frozen = set(locate_frozen(program, init))
     changing = {name for index, (name, _, _) in enumerate((init or program).start_state) if index not in frozen}

@@ -17,10 +17,12 @@ from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.schedule_parts import resumes
 from solvent.ml.submitter.inputs.start_state import without_configuration
 from solvent.ml.submitter.pricing.offer import drop_reports_if_needed, widen_if_needed
+from solvent.ml.submitter.pricing.program_limits import choose_limit
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import log, patiently
 from solvent.ml.submitter.tasks.task_files import compile_into, settle_folder
 from solvent.ml.training.differences import Kind
+from solvent.ml.training.program_limit import ProgramLimit, get_program_limit, limiting_programs
 from solvent.runtime.pallets.tasks import TASKS
 
 if TYPE_CHECKING:
@@ -46,7 +48,11 @@ def make_compiler(
 
     def compile_for_network(folder: Path, shards: int, overrides: Sequence[str]) -> Bundle:
         cache_limit = read_limit()  # an invalid limit is reported before the long compilation
-        compiled = compile_source(folder, shards, overrides)
+        limit = get_program_limit()
+        if limit is not ProgramLimit.SHARDS:  # their warm-up is compiled undivided, and runs only its first program
+            limit = patiently(client, partial(choose_limit, client, request))
+        with limiting_programs(limit):
+            compiled = compile_source(folder, shards, overrides)
         compiled.require_weights()
         require_accepted(compiled.refusals, accepted)
         if shards == 1 and not overrides:  # otherwise the user has asked for other steps

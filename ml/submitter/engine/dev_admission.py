@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from solvent.client import Client
 from solvent.development import OwnWorker, list_own_workers
 from solvent.extrinsics.balance_checks import require_balance
+from solvent.formats.step_programs import check_steps
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.matching.market import (
     find_obstacle,
@@ -25,6 +26,7 @@ from solvent.ml.submitter.pricing.costs import price
 from solvent.ml.submitter.retry import log, patiently, wait_until
 from solvent.ml.submitter.tasks.dev_failures import WorkerWatch, is_only_worker_of_role, require_running
 from solvent.ml.submitter.tasks.private_tasks import Allowlist, explain_allowlist_shortage
+from solvent.reads.step_programs import read_steps
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
@@ -151,7 +153,8 @@ def _read_footprint(client: Client, task_id: bytes) -> tasks.Footprint | None:
     if not may_be_deep or not (client.read(tasks.OPTIONS, task_id) or tasks.NO_OPTIONS).recompute:
         return stored
     spec: tasks.TaskSpec = client.read(tasks.TASKS, task_id).spec
-    programs = [check_bytes(client.read(tasks.PROGRAMS, root)) for root in (spec.program, spec.init_program) if root]
-    if not all(map(find_schedule, programs)):  # no worker takes it
+    steps = check_steps(read_steps(client.read, spec.program) or b"")
+    init = [check_bytes(client.read(tasks.PROGRAMS, spec.init_program))] if spec.init_program else []
+    if not all(map(find_schedule, (*steps.programs, *init))):  # no worker takes it
         return None
-    return tasks.compute_footprint(spec, programs, client.read(tasks.STARTS, task_id) or (), recompute=True)
+    return tasks.compute_footprint(spec, [steps, *init], client.read(tasks.STARTS, task_id) or (), recompute=True)

@@ -8,6 +8,7 @@ from functools import cached_property
 from pathlib import Path
 
 from solvent.client import Client
+from solvent.formats.step_programs import cut_steps
 from solvent.ml.backend.inputs.start_state import FRESH
 from solvent.ml.submitter.accounting.budget import estimate_fees, measure_submission
 from solvent.ml.submitter.engine.builder import Builder, Compile, make_builder
@@ -47,8 +48,13 @@ class InterimBuilder(Builder):
     """Builds the first part as any other task, and cuts each later one out of the training."""
 
     @cached_property
-    def _prices(self) -> dict[int, tuple[Offer, int]]:
-        """The offers and fees of later parts, by their number of steps."""
+    def _prices(self) -> dict[tuple[int, bytes], tuple[Offer, int]]:
+        """The offers and fees of later parts, by their number of steps and the programs that these run."""
+        return {}
+
+    @cached_property
+    def _priced_parts(self) -> dict[int, Bundle]:
+        """One part for each number of steps. A price does not depend on the samples, so they are cut only once."""
         return {}
 
     @property
@@ -63,12 +69,17 @@ class InterimBuilder(Builder):
         if not done:
             return super().price(job, done)
         steps = _list_steps(job, done)
-        if len(steps) not in self._prices:
-            whole = widen_if_needed(self.bundle, self.request)
-            part = cut_part(whole, self.folder / f"priced-{len(steps)}", steps, predecessor=None)
+        whole = widen_if_needed(self.bundle, self.request)
+        if len(steps) not in self._priced_parts:
+            folder = self.folder / f"priced-{len(steps)}"
+            self._priced_parts[len(steps)] = cut_part(whole, folder, steps, predecessor=None)
+        cut = self._priced_parts[len(steps)]
+        part = replace(cut, record=codec.replace(cut.record, train=cut_steps(whole.record.train, steps)))
+        key = len(steps), part.program_root
+        if key not in self._prices:
             offer = make_offer(self.client, part, self._part_request, self.worker_snapshot)
-            self._prices[len(steps)] = offer, self._estimate_fees(offer)
-        return self._prices[len(steps)]
+            self._prices[key] = offer, self._estimate_fees(offer)
+        return self._prices[key]
 
     def _estimate_fees(self, offer: Offer) -> int:
         part = offer.bundle

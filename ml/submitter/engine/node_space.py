@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from solvent.client import Client
 from solvent.connection.blob_quota import read_quota
+from solvent.formats.step_programs import check_steps
 from solvent.machine.sizes import format_size
 from solvent.ml.submitter.engine.quote import Price, Quote
 from solvent.ml.submitter.errors import TaskTooLarge
@@ -136,7 +137,7 @@ def _measure_task(offer: Offer, is_first: bool) -> RoundSizes:
 
     spec = offer.spec
     record = offer.bundle.record
-    train = check_bytes(record.train)
+    train = check_steps(record.train).first
     first_program = check_bytes(record.init) if record.init else train
     sources = find_sources(first_program)
     omitted = find_untouched(train) & sources.keys()

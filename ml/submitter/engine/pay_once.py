@@ -9,7 +9,7 @@ Where the process crashes, and what the next one does:
 
 1. Before the spec is journaled. Nothing was paid, and the job has no entry. It is prepared from scratch.
 2. After that, but before the call reaches the node. The entry is `EntryState.SENDING`, and the chain lacks its id.
-   The journaled spec is sent.
+   The journaled spec is sent, after those of its step programs that the chain still lacks.
 3. While the call is in the mempool. `Budget.recover` holds the run until the call is in a block, which is case 4, or
    is dropped, which is case 2.
 4. After the escrow is paid, but before the journal says so. The entry is still `EntryState.SENDING`, but the chain has
@@ -158,7 +158,7 @@ def _prepare_new_task(context: RunContext, job: Job) -> _PreparedTask:
     offer = submission.offer
     allowlist = resolve_allowlist(client, builder.request.readers, journal.account)
     require_kept_private(client, offer.spec, allowlist)
-    context.budget.require(offer.estimate.escrow, fees, "the next task")
+    context.budget.require(offer.estimate.escrow + offer.needs.program_deposits, fees, "the next task")
 
     spec = offer.spec
     if spec.first_step == 0:  # a task that resumes a schedule keeps the seeds of its base

@@ -55,6 +55,11 @@ class Quote:
         return all_interim_rounds + largest_other_round
 
     @property
+    def program_deposits(self) -> int:
+        """The most that is held for step programs at one time. It comes back as soon as their task is submitted."""
+        return max((price.offer.needs.program_deposits for price in self.prices), default=0)
+
+    @property
     def fees(self) -> int:
         """The most for transaction fees and holders."""
         return sum(price.fees for price in self.prices)
@@ -62,7 +67,7 @@ class Quote:
     @property
     def total(self) -> int:
         """The budget that the run needs."""
-        return self.tasks + self.deposits + self.fees
+        return self.tasks + self.deposits + self.program_deposits + self.fees
 
     @property
     def guarantees(self) -> list[Guarantee]:

@@ -8,19 +8,23 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.client import Client, Outcome
 from solvent.extrinsics.balance_checks import require_balance
-from solvent.extrinsics.sending import Sender, describe_refusal, send_and_wait
+from solvent.extrinsics.sending import Sender, describe_refusal, send_all, send_and_wait
 from solvent.formats.model_format import read_format
+from solvent.formats.step_programs import unpack_steps
 from solvent.keys import ProxySeed, account_of
 from solvent.ml import training
 from solvent.ml.progress import stage, transferring
 from solvent.ml.submitter.engine.dev_admission import wait_for_admission
 from solvent.ml.submitter.engine.placement import build_placement, require_placeable
+from solvent.ml.submitter.engine.stored_programs import list_unstored
 from solvent.ml.submitter.errors import ChainRefused, MarketBusy
 from solvent.ml.submitter.inputs.base_models import find_best
 from solvent.ml.submitter.inputs.start_state import fetch_start
+from solvent.ml.submitter.matching.market import sum_deposits
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot
 from solvent.ml.submitter.pricing.costs import market_of, price
 from solvent.ml.submitter.pricing.offer import Offer, make_offer
+from solvent.ml.submitter.pricing.program_limits import require_within_limit
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.tasks.keepers import needs_placement
 from solvent.ml.submitter.tasks.key_rotation import KeyWatch, rescue_task
@@ -35,6 +39,7 @@ from solvent.ml.submitter.tasks.private_tasks import (
 from solvent.ml.submitter.tasks.results import locate_end
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import locate
+from solvent.ml.training.program_limit import ProgramLimit
 from solvent.proxies import batch_all
 from solvent.reads.proven import note_network, require_expected_network, require_named_network
 from solvent.runtime.codec import Record, encode, replace
@@ -43,6 +48,7 @@ from solvent.runtime.pallets import blobs, system, tasks
 from solvent.runtime.pallets.tasks import Location, Task, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, POOLED
+from solvent.runtime.vm.plan import StepPlan
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -111,6 +117,8 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     note_network(client)
     require_expected_network(client)  # or the task would be paid, and its result refused
     require_kept_private(client, spec, allowlist)
+    if allowlist is not None:
+        require_within_limit(bundle, ProgramLimit.PRIVATE)
     sender = sender or client
     state = state or {}
     account = account_of(secret_key)
@@ -132,7 +140,8 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
             record(spec)
             continue
 
-        require_balance(client, account, price(client, bundle, spec, options).escrow, "the task's escrow")
+        deposits = sum_deposits(client, (call.program for call in list_unstored(client, bundle, options)))
+        require_balance(client, account, price(client, bundle, spec, options).escrow + deposits, "the task's escrow")
         wait_for_admission(client, bundle, spec, options, allowlist)
         # Holders fetch a task's data from the node, so for them even hosted files are uploaded.
         hosted_roots = set() if has_holders else {location.root for location in locations}
@@ -146,8 +155,12 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
         else:
             submission = _upload_public(client, secret_key, bundle, spec, state, hosted_roots)
 
+        # The programs come after the uploads, which may take longer than the chain keeps an unused one.
+        for stored in send_all(sender, secret_key, "tasks", list_unstored(client, bundle, options)):
+            require_accepted(stored, "one of the task's step programs")
+
         # This is the call that pays the escrow.
-        call = build_call(submission, options, requirements, omits_frozen)
+        call = build_call(submission, options, requirements, omits_frozen, bundle.programs.plan)
         outcome = _send_with_lineage(sender, secret_key, call, list_lineage(task_id))
         was_overtaken = not outcome.ok and client.read(tasks.TASKS, task_id) is not None
         if not was_overtaken:  # otherwise the next pass finds out by whom
@@ -187,12 +200,18 @@ def seal_samples(
 
 
 def build_call(
-    submission: Any, options: tasks.Options, requirements: tasks.Requirements, omits_frozen: bool = False
+    submission: Any,
+    options: tasks.Options,
+    requirements: tasks.Requirements,
+    omits_frozen: bool = False,
+    plan: StepPlan | None = None,
 ) -> Record:
     """Return the call that submits a task with its options and requirements.
 
     :param submission: a `tasks.SubmitCounted` or `tasks.SubmitFor`.
     """
+    if plan is not None:
+        return tasks.SubmitWithPlan(submission, options, requirements, plan, omits_frozen)
     if omits_frozen:
         return tasks.SubmitWithFrozen(submission, options, requirements)
     if requirements != NO_REQUIREMENTS:
@@ -338,7 +357,7 @@ def _upload_private(
     with transferring("uploading", len(bundle.scalars) + tensor_bytes):
         _upload_scalars(client, secret_key, bundle, spec, hosted_roots)
         submission = _build_submission(client, bundle, spec, training.hashing.list_roots(state))
-        train_program = check_bytes(record.train)
+        train_program = bundle.programs.first
         init_program = check_bytes(record.init) if record.init else None
         packs = choose_packs(train_program, init_program)
         encrypted_start = store_start(client, secret_key, allowlist.keys[-1], state, packs) if state else ()
@@ -366,5 +385,7 @@ def _build_submission(
     client: Client, bundle: Bundle, spec: TaskSpec, tensor_roots: tuple[bytes, ...]
 ) -> tasks.SubmitCounted:
     """Return the plain call that submits a task, which states its programs' distinct nodes."""
-    submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, tensor_roots)
+    submission = tasks.Submit(
+        encode(spec), unpack_steps(bundle.record.train).programs[0], bundle.record.init, tensor_roots
+    )
     return tasks.SubmitCounted(submission, tasks.count_distinct(submission, market_of(client)))

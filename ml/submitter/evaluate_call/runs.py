@@ -44,7 +44,6 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.proof import state_layout
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.text.terminal import print_line
 
 PUBLIC = "The rows, their labels and the weights become public."
@@ -159,7 +158,7 @@ def find_confirmed_digest(payment: Payment, bundle: Bundle, request: Request, ta
 
 
 def _list_tables(bundle: Bundle) -> set[str]:
-    return {name for name in state_layout(check_bytes(bundle.record.train)) if name.startswith(TABLE_PREFIX)}
+    return {name for name in state_layout(bundle.programs.first) if name.startswith(TABLE_PREFIX)}
 
 
 def open_evaluation(

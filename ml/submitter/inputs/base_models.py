@@ -23,7 +23,6 @@ from solvent.ml.submitter.tasks.task_files import Hosting
 from solvent.ml.training.weights.hub_cache import CachedCommit, list_snapshots, search_snapshot
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import TaskSpec
-from solvent.runtime.pallets.tasks.programs import check_bytes
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -101,7 +100,7 @@ def choose_reference(
 
 def _is_smaller_in_four_bits(bundle: Bundle, snapshots: list[CachedCommit]) -> bool:
     """Return whether a base was quantized as it was loaded. Workers would download it all, for its embeddings alone."""
-    state = check_bytes(bundle.record.train).state
+    state = bundle.programs.first.state
     if not find_codes(name for name, _, _ in state):
         return False
     smallest = min(sum(file.stat().st_size for file in snapshot.files) for snapshot in snapshots)

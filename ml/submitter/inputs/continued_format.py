@@ -21,7 +21,6 @@ from solvent.ml.submitter.tasks.results import fetch_format
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets.tasks import TaskSpec
-from solvent.runtime.pallets.tasks.programs import check_bytes
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -53,9 +52,9 @@ def list_outdated_files(client: Client, bundle: Bundle, base_id: bytes) -> list[
     if own == PLAIN:
         return []
     base = take_snapshot(client, base_id).task.spec
-    record = bundle.with_program(base.program).record
+    form = bundle.with_program(base.program)
     kept = fetch_format(client, base_id, [tensor.state for tensor in bundle.record.model_tensors])
-    if check_bytes(record.train).root != base.program or record.data_root != base.data.root:
+    if form.program_root != base.program or form.record.data_root != base.data.root:
         return compare_formats(kept, own)
 
     # The files describe this training as well as they did the base's, so only the user's own changes count, such as

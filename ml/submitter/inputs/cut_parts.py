@@ -1,7 +1,7 @@
 """Cutting a part out of a recorded training, as a task that starts from the proof of the part before it.
 
-The chain lets a task continue only a settled one. So such a part is a training of its own: it has its steps' batches
-and scalars, and its init program copies the state that it is given. Its lineage shows where that state comes from.
+The chain lets a task continue only a settled one. So such a part is a training of its own: it has its steps' batches,
+scalars and programs, and its init program copies the state that it is given. Its lineage shows where that comes from.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
+from solvent.formats.step_programs import check_steps, cut_steps
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.backend.inputs.kept_bundles import copy_bundle
 from solvent.ml.submitter.tasks.results import Base
@@ -23,7 +24,6 @@ from solvent.ml.training.tensors import Layout, Tensors
 from solvent.runtime import codec
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.pallets import proofs
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.trees import Tree
 
 TRACED_AT_ONCE = 256
@@ -62,13 +62,16 @@ def cut_part(whole: Bundle, folder: Path, steps: range, predecessor: Base | None
     write_atomically(folder / SCALARS_FILE, inputs.scalars.tobytes())
     record = codec.replace(
         whole.record,
+        train=cut_steps(whole.record.train, steps),
         steps=len(steps),
         samples=len(steps) * whole.record.batch_size,
         data_root=data_root_of(inputs.fields, whole.record.fields),
     )
+    if check_steps(record.train).first.root != whole.programs.first.root:  # only that one reads whole held-out batches
+        record = codec.replace(record, test_samples=0)
     # As for a continued task, the folder keeps the training's own init program, by which its frozen weights are read.
     write_atomically(folder / RECORD_FILE, codec.encode(record))
-    copy = build_copy_program(state_layout(check_bytes(record.train)))
+    copy = build_copy_program(state_layout(whole.programs.first))
     return PartBundle(folder, codec.replace(record, init=codec.encode(copy)), predecessor)
 
 

@@ -12,15 +12,17 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
+from solvent.formats.step_programs import find_largest
 from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.training.bundle import START_FILE, Bundle, hash_weights
 from solvent.ml.training.checkpoints.partial_checkpoints import split_listing
 from solvent.ml.training.job import JobInputs, run_segment
-from solvent.ml.training.local import local_job, programs
+from solvent.ml.training.local import local_job
 from solvent.ml.training.tensor_files import map_file
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.runtime import codec
-from solvent.runtime.vm.check import check_program, decode_program
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.gas import step_time
 
 if TYPE_CHECKING:
@@ -114,17 +116,15 @@ def _compare_by_running(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
     # A few steps can show that the trainings differ.
     start = initialise(old, spec)
     steps = new.record.steps
-    old_program = _check_train_program(old)
-    new_program = _check_train_program(new)
     old_losses = _run(old, spec, start, min(FIRST_STEPS, steps)).losses
     new_losses = _run(new, spec, start, min(FIRST_STEPS, steps)).losses
     if not np.allclose(old_losses, new_losses, rtol=LOSS_TOLERANCE, atol=1e-6, equal_nan=True):
-        if uses_randomness(old_program) or uses_randomness(new_program):
+        if any(map(uses_randomness, (*old.programs.programs, *new.programs.programs))):
             return Verdict.UNKNOWN
         return Verdict.DIFFERENT
 
     # Only all steps can show that they are the same.
-    if old_losses != new_losses or step_time(old_program) * steps > MAX_OPERATIONS:
+    if old_losses != new_losses or step_time(find_largest(old.programs)) * steps > MAX_OPERATIONS:
         return Verdict.UNKNOWN
     old_replay = _run(old, spec, start, steps)
     new_replay = _run(new, spec, start, steps)
@@ -156,18 +156,13 @@ def starts_alike(old: Bundle, new: Bundle, spec: TaskSpec, random: Collection[st
 def initialise(bundle: Bundle, spec: TaskSpec) -> Tensors:
     """Return a bundle's initial state, from the seed of ``spec``."""
     inputs = _build_inputs(bundle, spec)
-    _, init_program = programs(bundle)
-    return Executor(init_program).run_step(bundle.start, inputs.job, 0, {}, inputs.scalars(0)).state
-
-
-def _check_train_program(bundle: Bundle) -> CheckedProgram:
-    return check_program(decode_program(bundle.record.train))
+    return Executor(check_bytes(bundle.record.init)).run_step(bundle.start, inputs.job, 0, {}, inputs.scalars(0)).state
 
 
 def _read_model_types(bundle: Bundle) -> dict[str, TensorType]:
     """Return the types of the model's tensors, by their names in the state."""
     names = {tensor.state for tensor in bundle.record.model_tensors}
-    return {name: kind for name, _, kind in _check_train_program(bundle).state if name in names}
+    return {name: kind for name, _, kind in bundle.programs.first.state if name in names}
 
 
 def scalars_differ(old: Bundle, new: Bundle) -> bool:
@@ -196,7 +191,7 @@ def uses_randomness(train: CheckedProgram) -> bool:
 
 def _build_inputs(bundle: Bundle, spec: TaskSpec) -> JobInputs:
     """Return the inputs of a local run of the bundle, with the seeds of ``spec``."""
-    job, inputs = local_job(bundle, _check_train_program(bundle), spec.seed)
+    job, inputs = local_job(bundle, bundle.programs, spec.seed)
     data = codec.replace(job.data, order_seed=spec.data.order_seed)
     return JobInputs(codec.replace(job, data=data), inputs.arrays, inputs.table)
 
@@ -205,7 +200,7 @@ def _run(bundle: Bundle, spec: TaskSpec, start: Tensors, steps: int) -> Replay:
     """Run the first steps from ``start``. Missing optimizer state is zero."""
     losses: list[float] = []
     state = {name: start.get(name, zeros) for name, zeros in bundle.blank_state().items()}
-    executor = Executor(_check_train_program(bundle))
+    executor = StepExecutor(bundle.programs)
     inputs = _build_inputs(bundle, spec)
     state = run_segment(executor, inputs, state, lambda _, outputs: losses.append(float(outputs.get("loss", 0))), steps)
     return Replay(losses, state)

@@ -17,7 +17,6 @@ from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.inputs.start_state import require_settled
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets.tasks import TaskSpec
-from solvent.runtime.pallets.tasks.programs import check_bytes
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -77,11 +76,11 @@ def choose_steps(schedule_steps: int, start: Start) -> tuple[int, int]:
 def has_same_steps(bundle: Bundle, base: TaskSpec) -> bool:
     """Return whether a bundle defines every step as the task ``base`` did: its program, samples and scalars."""
     bundle = bundle.with_program(base.program)
+    if bundle.program_root != base.program:  # that task may have had its weights in float32
+        bundle = bundle.with_halves({})
     record = bundle.record
-    if check_bytes(record.train).root != base.program:  # that task may have had its weights in float32
-        record = bundle.with_halves({}).record
     return (
-        check_bytes(record.train).root == base.program
+        bundle.program_root == base.program
         and record.data_root == base.data.root
         and record.batch_size == base.data.batch_size
         and tensor_root(bundle.scalars) == base.scalars_root

@@ -23,6 +23,7 @@ from solvent.ml.submitter.tasks.results import fetch_final_state
 from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import UPLOADED, Hosting
+from solvent.reads.step_programs import read_first
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -75,12 +76,11 @@ def require_settled(client: Client, base_id: bytes) -> Task:
 def _read_final_layout(client: Client, base_id: bytes, bundle: Bundle) -> Layout:
     """Return the layout of a task's final state: from its program or, once that is pruned, from the state."""
     program_root = require_settled(client, base_id).spec.program
-    program = client.read(tasks.PROGRAMS, program_root)
-    own_program = check_bytes(bundle.record.train)
+    program = read_first(client.read, program_root)
     if program is not None:
         return training.proof.state_layout(check_bytes(program))
-    if own_program.root == program_root:
-        return training.proof.state_layout(own_program)
+    if bundle.program_root == program_root:
+        return training.proof.state_layout(bundle.programs.first)
     return training.tensors.layout_of(fetch_base_state(client, base_id, "continue that with `task run`"))
 
 

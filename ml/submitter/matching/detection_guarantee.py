@@ -232,7 +232,8 @@ def compute_guarantee(
         if not detection or spec.mode == tasks.TOLERANT:
             return Risk(detection, 0)
         market = codec.replace(pools.market, catch_chance=catch_chance)
-        return Risk(detection, compute_deterred_value(loss, estimate.solver_fee, (segments, audits, verifiers), market))
+        coverage, skew = (segments, audits, verifiers), tasks.skew_of(spec, estimate)
+        return Risk(detection, compute_deterred_value(loss, estimate.solver_fee, coverage, market, skew))
 
     allowlist_risk = None
     if pools.allowlist is not None:

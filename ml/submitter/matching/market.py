@@ -6,11 +6,13 @@ or the limit is paid. Verifiers are always paid the limit.
 
 from __future__ import annotations
 
-from statistics import median_low
+from collections.abc import Iterable
+from statistics import fmean, median_low
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
+from solvent.formats.step_programs import unpack_steps
 from solvent.ml.submitter.matching.detection_guarantee import WITHOUT_VERIFIER, Guarantee, compute_guarantee
 from solvent.ml.submitter.matching.verifier_pools import Pools
 from solvent.ml.submitter.matching.worker_snapshot import read_overdue_leases
@@ -30,6 +32,7 @@ from solvent.runtime.pallets.workers.consent import CONSENT_SINCE, TOLERANT_CONS
 from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
 from solvent.runtime.parameters import BlockParameters
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.plan import StepPrograms, count_runs
 from solvent.runtime.vm.schedule import find_schedule, prefers_recomputation
 
 if TYPE_CHECKING:
@@ -93,6 +96,8 @@ class Needs(NamedTuple):
     """The share of the gas that int8 would save, if the task could use it and that is worth mentioning."""
     guarantee: Guarantee | None = None
     raised_limit: RaisedLimit | None = None
+    program_deposits: int = 0
+    """What the chain holds for the task's further step programs, until the task is submitted."""
 
     @property
     def int8_advice(self) -> str:
@@ -138,7 +143,13 @@ def find_needs(
         assurance=guarantee.assurance,
         min_speed=_in_gflops(options.minimum_speed, block),
         guarantee=guarantee,
+        program_deposits=sum_deposits(client, unpack_steps(bundle.record.train).programs[1:]),
     )
+
+
+def sum_deposits(client: Client, programs: Iterable[bytes]) -> int:
+    """Return what the chain holds for storing these encoded step programs."""
+    return sum(tasks.compute_deposit(client.read(system.PARAMETERS), len(program)) for program in programs)
 
 
 def has_workers_for_frozen(
@@ -150,27 +161,33 @@ def has_workers_for_frozen(
     return pools.has_workers_for_frozen(spec, options, lock, resources)
 
 
-def check_programs(bundle: Bundle) -> tuple[CheckedProgram, CheckedProgram | None]:
-    """Return a bundle's checked training program, and its initialization program if it has one."""
-    train = check_bytes(bundle.record.train)
+def check_programs(bundle: Bundle) -> tuple[StepPrograms, CheckedProgram | None]:
+    """Return a bundle's checked step programs, and its initialization program if it has one."""
     init = check_bytes(bundle.record.init) if bundle.record.init else None
-    return train, init
+    return bundle.programs, init
+
+
+def _list_checked(bundle: Bundle) -> list[CheckedProgram]:
+    steps, init = check_programs(bundle)
+    return [*steps.programs, *([init] if init else [])]
 
 
 def find_int8_saving(bundle: Bundle, spec: TaskSpec) -> float:
     """Return the share of the gas that int8 would save; 0 if it is little, or the task cannot use int8."""
     if spec.mode != tasks.EXACT:
         return 0.0
-    saving = estimate_saving(check_bytes(bundle.record.train))
+    steps = bundle.programs
+    runs = [count_runs(steps.order, index, spec.first_step, spec.steps) for index in range(len(steps.programs))]
+    weights = [count * program.gas for count, program in zip(runs, steps.programs, strict=True)]
+    saving = fmean(map(estimate_saving, steps.programs), weights) if any(weights) else 0.0
     return saving if saving >= NOTABLE_SAVING else 0.0
 
 
 def wants_recomputation(bundle: Bundle, spec: TaskSpec) -> bool:
     """Return whether a task is submitted with `Options.recompute`, because its step is large."""
-    if spec.mode != tasks.EXACT or not prefers_recomputation(check_bytes(bundle.record.train)):
+    if spec.mode != tasks.EXACT or not any(map(prefers_recomputation, bundle.programs.programs)):
         return False
-    init = bundle.record.init
-    return not init or find_schedule(check_bytes(init)) is not None
+    return all(find_schedule(program) is not None for program in _list_checked(bundle))
 
 
 def measure_footprint(client: Client, bundle: Bundle, spec: TaskSpec, options: Options) -> tasks.Footprint:
@@ -184,10 +201,10 @@ def _find_version_and_footprint(
 ) -> tuple[int, tasks.Footprint]:
     """Return the runtime version that a task needs, and its memory and disk footprint."""
     train, init = check_programs(bundle)
-    derived = derive_programs(spec, train, client.read(system.PARAMETERS).market.noise_replays)
+    derived = derive_programs(spec, train.first, client.read(system.PARAMETERS).market.noise_replays)
     programs = list_programs(train, init, derived)
     # The footprint depends only on the sizes of the start tensors, so their roots are left blank.
-    start_tensors = [Item(bytes(32), tensor_type.bytes) for _, _, tensor_type in (init or train).start_state]
+    start_tensors = [Item(bytes(32), tensor_type.bytes) for _, _, tensor_type in (init or train.first).start_state]
     version = tasks.newest_feature(spec, train, init, derived, options).since
     footprint = tasks.compute_footprint(spec, programs, start_tensors, options.recompute)
     return version, include_audit(footprint, spec, options)
@@ -260,12 +277,12 @@ def reserves_for(
     client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, options: Options = NO_OPTIONS
 ) -> Reserves:
     """Return what the client's network would lock for the duties of a task's workers."""
-    return compute_reserves(spec, estimate, check_bytes(bundle.record.train), client.read(system.PARAMETERS), options)
+    return compute_reserves(spec, estimate, bundle.programs.first, client.read(system.PARAMETERS), options)
 
 
 def is_undercounted(bundle: Bundle, options: Options) -> bool:
     """Return whether the chain knows only a lower bound of a task's memory, as for a deep program that recomputes."""
-    return options.recompute and any(program.is_deep for program in check_programs(bundle) if program)
+    return options.recompute and any(program.is_deep for program in _list_checked(bundle))
 
 
 def find_obstacle(

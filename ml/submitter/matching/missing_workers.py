@@ -6,6 +6,7 @@ from solvent.amounts import show_amount
 from solvent.client import Client
 from solvent.ml.submitter.matching.market import find_active, find_supporting
 from solvent.ml.submitter.matching.worker_snapshot import build_state, take_worker_snapshot
+from solvent.reads.step_programs import read_steps
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallets import groups, system, tasks, workers
@@ -39,7 +40,7 @@ def find_shortage(client: Client, task_id: bytes, task: tasks.Task) -> str:
     state = build_state(client, take_worker_snapshot(client))
 
     if requirements is not None and requirements.pool_stake:
-        pool = _find_pool(state, task_id, task)
+        pool = _find_pool(client, state, task_id, task)
         if pool is not None and pool.stake < (required := _find_required_stake(client, requirements.pool_stake, pool)):
             return describe_shortage(pool.stake, required)
 
@@ -69,11 +70,11 @@ def _find_required_stake(client: Client, pool_stake: int, pool: tasks.Pool) -> i
     return max(required, pool_stake - lapsed_stake)
 
 
-def _find_pool(state: State, task_id: bytes, task: tasks.Task) -> tasks.Pool | None:
+def _find_pool(client: Client, state: State, task_id: bytes, task: tasks.Task) -> tasks.Pool | None:
     """Return the verifiers that can audit a task today; None if that is unknown."""
     readers = groups.READERS.get(state, task_id)
     allowlist = {key.account for key in readers.keys} if readers else None
-    program = tasks.PROGRAMS.get(state, task.spec.program) or b""
+    program = read_steps(client.read, task.spec.program) or b""
     init_program = b""
     if task.spec.init_program:
         init_program = tasks.PROGRAMS.get(state, task.spec.init_program) or b""

@@ -12,6 +12,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, cast
 
 from solvent.client import Client
+from solvent.formats.step_programs import check_steps
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, build_state
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
@@ -108,7 +109,7 @@ class Pools:
     @property
     def has_deep_program(self) -> bool:
         """Whether one of the bundle's programs is deep."""
-        return any(check_bytes(program).is_deep for program in self._programs if program)
+        return any(program.is_deep for stored in self._programs if stored for program in check_steps(stored).programs)
 
     @property
     def can_demand_states(self) -> bool:
@@ -121,7 +122,7 @@ class Pools:
         if self._fits_whole:
             return False
         training, init = self._programs
-        program = check_bytes(training)
+        program = check_steps(training).first
         frozen = locate_frozen(program, check_bytes(init) if init else None)
         has_frozen = any(index is not None for index in frozen)
         return has_frozen and blobs.fits_placement(blobs.parameters(self._state), list_changing_sizes(program, frozen))
@@ -129,7 +130,7 @@ class Pools:
     @cached_property
     def _fits_whole(self) -> bool:
         training, _ = self._programs
-        program = check_bytes(training)
+        program = check_steps(training).first
         sizes = [kind.bytes for _, _, kind in program.state] if self.allowlist is None else sealed_sizes(program)
         limits = blobs.parameters(self._state)
         return len(sizes) <= limits.maximum_items and sum(sizes) <= limits.maximum_bytes

@@ -16,6 +16,7 @@ from solvent.formats.state_files import StoredState
 from solvent.machine.atomic_files import delete_abandoned
 from solvent.machine.resources import MAX_THREADS, count_cores
 from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.privacy.packs import fetch_omitted
 from solvent.ml.progress import stage, transferring
 from solvent.ml.submitter.errors import NoResult
@@ -87,7 +88,7 @@ class TaskCheckpoints:
         """None once the chain has pruned it."""
         # A checkpoint omits only tensors that no step changes, so the final state has them too.
         self._find_frozen = partial(fetch_omitted, client, (), lambda: final)
-        layout = state_layout(check_bytes(self._bundle.record.train))
+        layout = state_layout(self._bundle.programs.first)
         # The files of a refuted attempt are never read: the next one has another folder.
         folder = kept_folder() / task_id.hex() / f"attempt-{task.attempt}"
         self._store = PartialCheckpointStore(folder, layout, self._find_frozen)
@@ -166,12 +167,11 @@ class TaskCheckpoints:
         return state
 
     @cached_property
-    def _executor(self) -> Executor:
-        record = self._bundle.record
-        program = check_bytes(record.train)
-        if (program.root, record.data_root) != (self._spec.program, self._spec.data.root):
+    def _executor(self) -> StepExecutor:
+        bundle = self._bundle
+        if (bundle.program_root, bundle.record.data_root) != (self._spec.program, self._spec.data.root):
             raise NoResult(NOT_KEPT.format(task=self._task_id.hex()))
-        return Executor(program, min(count_cores(), MAX_THREADS))
+        return StepExecutor(bundle.programs, min(count_cores(), MAX_THREADS))
 
     @cached_property
     def _replay_inputs(self) -> JobInputs:
@@ -225,7 +225,7 @@ class TaskCheckpoints:
         first_step, state = self._find_start(step)
         steps = step - first_step
         log(COMPUTING.format(step=step, steps=steps, task=self._task_id.hex()))
-        executor = Executor(check_bytes(self._bundle.record.train))
+        executor = StepExecutor(self._bundle.programs)
         with stage("computing a checkpoint", steps, "steps") as advance:
             inputs = self._build_inputs(first_step)
             state = run_segment(executor, inputs, state, lambda done, _: advance(done + 1 - first_step), steps)
@@ -257,7 +257,7 @@ class TaskCheckpoints:
         return self._spec.first_step, state
 
     def _build_inputs(self, first_step: int) -> JobInputs:
-        job, inputs = local_job(self._bundle, check_bytes(self._bundle.record.train), self._spec.seed)
+        job, inputs = local_job(self._bundle, self._bundle.programs, self._spec.seed)
         job = codec.replace(job, first_step=first_step, data=self._spec.data)
         return JobInputs(job, inputs.arrays, inputs.table)
 

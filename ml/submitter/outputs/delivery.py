@@ -44,6 +44,7 @@ from solvent.ml.workers.service.jobs import ThreadedJobs
 from solvent.ml.workers.service.session import CallFailed, Session, read_options
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.reads.proven import read_task
+from solvent.reads.step_programs import read_first
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
 from solvent.runtime.errors import SolventError
@@ -329,7 +330,7 @@ def _get_deadline(board: Board) -> int:
 
 
 def _read_start_layout(client: Client, spec: tasks.TaskSpec) -> Layout:
-    first_program = check_bytes(client.read(tasks.PROGRAMS, spec.init_program or spec.program))
+    first_program = check_bytes(read_first(client.read, spec.init_program or spec.program) or b"")
     return {name: (kind.dtype, kind.shape) for name, _, kind in first_program.start_state}
 
 

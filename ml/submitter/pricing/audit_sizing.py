@@ -31,7 +31,6 @@ from solvent.runtime.pallets.tasks.pricing import (
     coverage_of,
     largest_stake,
 )
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import compute_reserves
 from solvent.runtime.pallets.tasks.stakes import covering_stake, deterred_gain, deterring_stake
 from solvent.runtime.pallets.tasks.window import price_window
@@ -197,15 +196,15 @@ def _price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options, cat
         spec, train, init, market, carried=tasks.carried_bytes(network.block), options=base_options
     )
     fee = estimate.solver_fee
-    coverage = coverage_of(spec, options)
+    coverage, skew = coverage_of(spec, options), tasks.skew_of(spec, estimate)
     pool_market = replace(market, catch_chance=catch_chance)
-    stake = compute_deterring_stake(options.deterred, fee, coverage, pool_market)
-    if stake > max(deterring_stake(options.deterred, fee, *coverage, market), estimate.solver_lock):
+    stake = compute_deterring_stake(options.deterred, fee, coverage, pool_market, skew)
+    if stake > max(deterring_stake(options.deterred, fee, *coverage, market, skew), estimate.solver_lock):
         # The chain sizes the stake as if all verifiers could be drawn, and none colluded. So it is told a value that
         # needs as much.
-        stated_value = max(deterred_gain(stake, fee, *coverage, market) + 1, options.deterred)
+        stated_value = max(deterred_gain(stake, fee, *coverage, market, skew) + 1, options.deterred)
         options = replace(options, deterred=min(stated_value, MAXIMUM_AMOUNT))
-        stake = deterring_stake(stated_value, fee, *coverage, market)
+        stake = deterring_stake(stated_value, fee, *coverage, market, skew)
     stake = max(stake, estimate.solver_lock)
     window_fee = price_window(options, market, stake, [estimate.verifier_lock] * spec.verifiers)
     return Choice(spec, options, estimate, stake, estimate.escrow + window_fee, pool_market)
@@ -217,7 +216,7 @@ def _list_stake_limits(
     """Return the most that each solver could stake, of those that would take this task. The list is never empty."""
     if not find_active(client, workers.SOLVER):
         return [MAXIMUM_AMOUNT]  # the task waits for solvers, whose bonds are unknown
-    program = check_bytes(bundle.record.train)
+    program = bundle.programs.first
     reserve = compute_reserves(choice.spec, choice.estimate, program, client.read(system.PARAMETERS)).solver
     supporting = find_supporting(client, workers.SOLVER, tasks.OPTIONS_SINCE)
     terms = dict(client.items(workers.TERMS))
@@ -247,9 +246,9 @@ def _explain_refusal(value: int, choices: list[Choice], least_staked: Choice, st
         if choice.estimate.solver_lock <= stake_limit:
             stake = min(stake_limit, choice.allowed)
             coverage = coverage_of(choice.spec, choice.options)
-            deterrable = max(
-                deterrable, compute_deterred_value(stake, choice.estimate.solver_fee, coverage, choice.market)
-            )
+            skew = tasks.skew_of(choice.spec, choice.estimate)
+            deterred = compute_deterred_value(stake, choice.estimate.solver_fee, coverage, choice.market, skew)
+            deterrable = max(deterrable, deterred)
 
     needs = f"`value` {show_amount(value, 'up')} needs a stake of {show_amount(least_staked.stake, 'up')}"
     remedy = f"Lower `value` to {show_amount(deterrable, 'down')}, or " if deterrable else "Instead, "

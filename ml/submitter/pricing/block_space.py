@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from solvent.client import Client
+from solvent.formats.step_programs import check_steps, is_plan, unpack_steps
 from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
 from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Options
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.parameters import PARTS, PRESETS, TESTNET, BlockParameters
 from solvent.runtime.releases.versions import as_of
 from solvent.runtime.vm.check import MAX_INPUTS, CheckedProgram
@@ -62,8 +62,20 @@ def _advise_layers(fitting_share: float) -> str:
 
 def build_placeholder(spec: bytes, train: bytes, init: bytes) -> tasks.Submit:
     """Return a submission of these programs that has the real one's load, and blank roots for its start tensors."""
-    start_tensors = len(check_bytes(init or train).start_state)
-    return tasks.Submit(spec, train, init, (bytes(32),) * start_tensors)
+    start_tensors = len(check_steps(init or train).first.start_state)
+    return tasks.Submit(spec, unpack_steps(train).programs[0], init, (bytes(32),) * start_tensors)
+
+
+def list_storing_calls(train: bytes, options: Options) -> list[tasks.StoreProgram]:
+    """Return the calls that come before a submission: one for each step program but the first, which it carries."""
+    further = zip(unpack_steps(train).programs[1:], check_steps(train).programs[1:], strict=True)
+    return [tasks.StoreProgram(program, checked.distinct_nodes, options.recompute) for program, checked in further]
+
+
+def measure_plan(train: bytes) -> tuple[int, int]:
+    """Return the bytes and the weight that the plan of some step programs adds to a submission."""
+    plan = check_steps(train).plan
+    return (0, 0) if plan is None else (len(encode(plan)), tasks.weigh_planning(plan))
 
 
 def load_of(
@@ -77,6 +89,23 @@ def load_of(
     if options != NO_OPTIONS:
         call_weight += as_of(version, tasks.weigh_options)(submission, options)
     return Load(as_of(version, compute_extrinsic_weight)(length, call_weight), length, distinct_weight)
+
+
+def list_loads(submission: tasks.Submit, distinct: int, train: bytes, options: Options, version: int) -> list[Load]:
+    """Return the load of each call that submits a task with the step programs ``train``. Other terms as `load_of`."""
+    load = load_of(submission, distinct, options, version)
+    if not is_plan(train):
+        return [load]
+    length, weight = measure_plan(train)
+    if options == NO_OPTIONS:  # the call that takes a plan has them in any case
+        weight += tasks.weigh_options(submission, options)
+    weight = compute_extrinsic_weight(length, weight)
+    loads = [load._replace(weight=load.weight + weight, length=load.length + length)]
+    for call in list_storing_calls(train, options):
+        length, weight = len(encode(call)) + ENVELOPE_BYTES, tasks.weigh_storing(call)
+        distinct_weight = weight - tasks.weigh_storing(replace(call, distinct_nodes=0))
+        loads.append(Load(compute_extrinsic_weight(length, weight), length, distinct_weight))
+    return loads
 
 
 def get_preset_block(name: str) -> BlockParameters:
@@ -94,20 +123,20 @@ def describe_refusals(load: Load) -> str:
     return "; ".join(f"{', '.join(names)}: {reason}" for reason, names in presets_by_reason.items())
 
 
-def require_block_space(client: Client, submission: tasks.Submit, options: Options = NO_OPTIONS) -> None:
-    """Raise `TaskTooLarge` if a submission fits in no block."""
+def require_block_space(client: Client, spec: bytes, train: bytes, init: bytes, options: Options = NO_OPTIONS) -> None:
+    """Raise `TaskTooLarge` if one of the calls that submit these programs fits in no block."""
     version = require_task_runtime(client)
     network = client.read(system.PARAMETERS)
+    submission = build_placeholder(spec, train, init)
     distinct_nodes = tasks.count_distinct(submission, network.market)
-    load = load_of(submission, distinct_nodes, options, version)
-    excess = load.excess(network.block)
-    if excess:
-        raise TaskTooLarge(f"this network cannot take the task: {excess}; {load.advise(network.block)}")
+    for load in list_loads(submission, distinct_nodes, train, options, version):
+        if excess := load.excess(network.block):
+            raise TaskTooLarge(f"this network cannot take the task: {excess}; {load.advise(network.block)}")
 
 
 def validate_depth(programs: Iterable[bytes], mode: str) -> None:
     """Raise `InvalidRequest` if a program is deep, unless the task is exact."""
-    for program in map(check_bytes, filter(None, programs)):
+    for program in (program for stored in programs if stored for program in check_steps(stored).programs):
         if program.is_deep and mode != tasks.EXACT:
             amount, limit, unit = _find_worst_excess(program)
             raise InvalidRequest(

@@ -15,7 +15,6 @@ from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Estimate, Options, Task, TaskSpec
 from solvent.runtime.pallets.tasks.minimum_prices import least_limit
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.releases.quotes import price_as_of
 
 if TYPE_CHECKING:
@@ -35,7 +34,7 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_
     version = require_task_runtime(client)
     network = client.read(system.PARAMETERS)
     validate_depth((bundle.record.train, bundle.record.init), spec.mode)
-    tasks.require_storable(spec, check_bytes(bundle.record.train), network.blobs)
+    tasks.require_storable(spec, bundle.programs.first, network.blobs)
     submission = encode(spec), bundle.record.train, bundle.record.init
     _, estimate = _price_once(version, submission, network, options)
     return estimate
@@ -54,8 +53,7 @@ def price_covering_fees(
     reserves = reserves_for(client, bundle, spec, estimate, options)
     minimum_limit = least_limit(estimate, fee_parameters, multiplier, reserves.demands)
     if for_proxies:
-        program = check_bytes(bundle.record.train)
-        minimum_limit = max(minimum_limit, find_limit_for_proxies(client, program, spec, estimate, options))
+        minimum_limit = max(minimum_limit, find_limit_for_proxies(client, bundle.programs, spec, estimate, options))
     if minimum_limit <= spec.price_limit:
         return spec, estimate
     raised_spec = replace(spec, price_limit=minimum_limit)

@@ -25,9 +25,10 @@ from solvent.ml.submitter.matching.verifier_pools import Pools
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, take_worker_snapshot
 from solvent.ml.submitter.pricing.audit_level import may_become_full
 from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest_audit, list_alternatives, split_audit
-from solvent.ml.submitter.pricing.block_space import build_placeholder, require_block_space, validate_depth
+from solvent.ml.submitter.pricing.block_space import require_block_space, validate_depth
 from solvent.ml.submitter.pricing.cached_reads import with_cached_reads
 from solvent.ml.submitter.pricing.costs import price, price_covering_fees
+from solvent.ml.submitter.pricing.program_limits import choose_limit, require_within_limit
 from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.ml.submitter.pricing.task_terms import covers_proxies, options_for, spec_of
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
@@ -73,18 +74,24 @@ def make_offer(
 ) -> Offer:
     """Price a request for the ``compiled`` bundle, and for the workers of a ``worker_snapshot``, by default today's.
 
-    :raises SolventError: The bundle does not match the task that it starts from, or does not fit in a block.
+    :raises SolventError: The bundle does not match the task that it starts from, has too many step programs, or does
+        not fit in a block.
     """
     require_task_runtime(client)  # it may wait for a block, which cached reads would never see
     client = with_cached_reads(client)
+    require_within_limit(compiled, choose_limit(client, request))
     bundle = widen_if_needed(compiled, request)
     bundle = choose_start(client, bundle, request.start)
     validate_depth((bundle.record.train, bundle.record.init), request.mode)
     spec = spec_of(client, bundle, request)
     spec = mark_if_outdated(client, compiled.with_halves(bundle.halves), spec)  # this has its init program's format
-    submission = build_placeholder(encode(spec), bundle.record.train, bundle.record.init)
-    require_block_space(client, submission, Options(recompute=wants_recomputation(bundle, spec)))
+    _require_block_space(client, bundle, spec)
     return offer_for(client, bundle, spec, request, worker_snapshot)
+
+
+def _require_block_space(client: Client, bundle: Bundle, spec: TaskSpec) -> None:
+    options = Options(recompute=wants_recomputation(bundle, spec))
+    require_block_space(client, encode(spec), bundle.record.train, bundle.record.init, options)
 
 
 def widen_if_needed(bundle: Bundle, request: Request) -> Bundle:
@@ -103,9 +110,8 @@ def drop_reports_if_needed(client: Client, bundle: Bundle, request: Request) -> 
     hashes = ("salt", "base", "start", "order_seed")
     longest: dict[str, Any] = dict.fromkeys((*numbers, "training_blocks"), 2**31) | dict.fromkeys(hashes, bytes(32))
     spec = bundle.spec(training.bundle.Terms(precision=precision, tau_max=tau_max, **longest))
-    submission = build_placeholder(encode(spec), bundle.record.train, bundle.record.init)
     try:
-        require_block_space(client, submission, Options(recompute=wants_recomputation(bundle, spec)))
+        _require_block_space(client, bundle, spec)
     except (TaskTooLarge, ProgramError):  # the second: the programs of a tolerant task's audits are too large
         return plain
     return bundle

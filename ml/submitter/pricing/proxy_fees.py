@@ -23,6 +23,7 @@ from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
 from solvent.runtime.parameters import PARTS
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 HASH_BYTES = 32
@@ -36,7 +37,7 @@ class _Call(NamedTuple):
 
 
 def find_limit_for_proxies(
-    client: Client, program: CheckedProgram, spec: TaskSpec, estimate: Estimate, options: Options
+    client: Client, steps: StepPrograms, spec: TaskSpec, estimate: Estimate, options: Options
 ) -> int:
     """Return the lowest price limit at which each audit that a task may get pays for its calls through a proxy."""
     network = client.read(system.PARAMETERS)
@@ -47,16 +48,21 @@ def find_limit_for_proxies(
         return fee_at(network.fees, multiplier, call.length, weight)
 
     audit_fees = sum(map(price, _list_audit_calls(spec, options)))
-    report_fee = price(_measure_report(program, spec, network.market)) if spec.mode == tasks.TOLERANT else 0
+    report_fee = price(_measure_report(steps.first, spec, network.market)) if spec.mode == tasks.TOLERANT else 0
 
-    # A verifier is paid for what it replays. That is least with the last segment, which may be short.
+    # A verifier is paid for what it replays. That is least with the last segment, which may be short, or with those
+    # of the cheapest programs.
     end = tasks.segment_count(spec)
     most = count_audited(spec, network.market, options)
     fewest = max((end - 1) // spec.verifiers, 1) if options.full_audit else min(spec.audits, most)
     initialisation = [0] if spec.init_program else []
+    operations = tasks.list_segment_operations(spec, steps) if steps.plan else None
+    by_cost = list(range(end - 1, 0, -1))
+    if operations:
+        by_cost.sort(key=lambda segment: operations[segment - 1])
     limits = []
     for segments in (fewest, most):
-        gas = replayed_gas(spec, estimate, [*initialisation, *range(end - segments, end)])
+        gas = replayed_gas(spec, estimate, [*initialisation, *by_cost[:segments]], operations)
         limits.append(-(-(audit_fees + segments * report_fee) // gas))
     return max(limits)
 

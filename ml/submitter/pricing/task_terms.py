@@ -7,6 +7,7 @@ import secrets
 from typing import TYPE_CHECKING, cast
 
 from solvent.client import Client
+from solvent.formats.step_programs import check_steps
 from solvent.ml import training
 from solvent.ml.backend.inputs.intervals import (
     DEFAULT_AUDITS,
@@ -27,7 +28,6 @@ from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import Options, TaskSpec
 from solvent.runtime.pallets.tasks.pricing import data_blocks
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.parameters import Parameters
 
 if TYPE_CHECKING:
@@ -145,7 +145,7 @@ def _choose_challenge_window(
     default = price(client, bundle, spec, options)
     if isinstance(requested, str):  # "replay"
         network = cast(Parameters, client.read(system.PARAMETERS))
-        first_program = check_bytes(bundle.record.init or bundle.record.train)
+        first_program = check_steps(bundle.record.init or bundle.record.train).first
         start_bytes = sum(tensor_type.bytes for _, _, tensor_type in first_program.start_state)
         download_blocks = data_blocks(spec, start_bytes, tasks.carried_bytes(network.block))
         replay_blocks = network.market.acceptance_blocks + download_blocks + default.training_blocks

@@ -27,7 +27,6 @@ from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.ml.training.local_tensors import REFERENCE_FILE, REFERENCE_LENGTH
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets.tasks import Location, TaskSpec
-from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES
 
 if TYPE_CHECKING:
     from solvent.ml.capture.config import TrainingConfig
@@ -36,8 +35,6 @@ if TYPE_CHECKING:
     Source = Path | str | Bundle
     """A task file, a compiled folder or the URL of one, or a bundle that was made of any."""
 
-MAX_RECORD_BYTES = 4 * MAX_EXACT_PROGRAM_BYTES
-"""The size limit of a bundle's record: three programs, and the hyperparameters."""
 DELIVERED_FILE = "delivered.txt"
 """The file in a task's folder that `remember_delivered` writes."""
 ROOT = Path(__file__).parents[4]
@@ -74,7 +71,7 @@ def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
             save_url(file_url(url, name), folder / name, limit, reach)
 
     # The record comes first, because it bounds the size of the other files.
-    fetch(files.RECORD_FILE, MAX_RECORD_BYTES)
+    fetch(files.RECORD_FILE, files.MAX_RECORD_BYTES)
     record = open_compiled(folder).record
     for name, samples in ((files.DATA_FILE, record.samples), (files.TEST_FILE, record.test_samples)):
         layout = training.tensors.samples_layout(record.fields, samples)

@@ -11,6 +11,20 @@ from tests.scenarios.direct_stages import DirectStage
 from tests.scenarios.holder_markets import BLOBS
 from tests.scenarios.market import HOLDERS, DirectChain, Market
 
+SHORT_BATCHES = """
+import torch
+from torch import nn, optim
+from torch.utils.data import DataLoader, TensorDataset
+torch.manual_seed(0)
+x = torch.randn(19, 6)
+DATA = DataLoader(TensorDataset(x, (x[:, 0] > 0).long()), 8)
+STEPS = 12
+def build():
+    model = nn.Sequential(nn.Linear(6, 8, bias=False), nn.BatchNorm1d(8), nn.ReLU(), nn.Linear(8, 2))
+    return model, nn.CrossEntropyLoss(), optim.SGD(model.parameters(), lr=0.05)
+"""
+"""A task file with two step programs: every third batch is short."""
+
 
 def open_market(folder: Path, has_holders: bool = False, has_validator: bool = False) -> Any:
     """Return the submitter's client of a market with honest workers. Only a validator can hold a demanded state."""

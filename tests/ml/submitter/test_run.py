@@ -44,7 +44,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import balances, proofs, system, tasks, timestamp
 from solvent.runtime.parameters import TOKEN
-from tests.ml.submitter.honest_market import open_market
+from tests.ml.submitter.honest_market import SHORT_BATCHES, open_market
 from tests.scenarios.market import BALANCE, SUBMITTER
 from tests.support.chain import account, secret_key_of
 
@@ -61,10 +61,10 @@ PLANS = {
 
 
 @pytest.fixture(scope="module")
-def compiled(tmp_path_factory: pytest.TempPathFactory) -> Compile:
-    """Compiles each version of the task once."""
+def compiled(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Compile:
+    """Compiles each version of the task once. A test may choose another task file."""
     cache = tmp_path_factory.mktemp("compiled")
-    (cache / "model.py").write_text(SOURCE)
+    (cache / "model.py").write_text(getattr(request, "param", SOURCE))
 
     def compile_for(folder: Path, count: int, overrides: Sequence[str]) -> Bundle:
         kept = cache / f"{count}{overrides}"
@@ -111,6 +111,23 @@ class Killed(BaseException):
 def test_a_run_that_is_killed_after_every_write_and_call_pays_once_for_the_same_model(
     name: str, has_holders: bool, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    assert_survives_kills(name, has_holders, compiled, tmp_path, monkeypatch)
+
+
+@pytest.mark.thorough(except_cases=["plan-single"])
+@pytest.mark.parametrize("name", ["single", "parts"])
+@pytest.mark.parametrize("compiled", [SHORT_BATCHES], ids=["plan"], indirect=True)
+def test_a_killed_run_stores_each_step_program_once(
+    name: str, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = assert_survives_kills(name, False, compiled, tmp_path, monkeypatch)
+    assert client.items(tasks.PLANS)
+
+
+def assert_survives_kills(
+    name: str, has_holders: bool, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Any:
+    """Kill a run after every write and call, compare it with an undisturbed one, and return its client."""
     undisturbed = open_market(tmp_path / "undisturbed", has_holders)
     expected = describe_outcome(undisturbed, start(undisturbed, compiled, PLANS[name]))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "other home"))
@@ -141,6 +158,7 @@ def test_a_run_that_is_killed_after_every_write_and_call_pays_once_for_the_same_
     assert sum(kind == "call" for kind, _ in deaths) == expected[1]
     assert sum(kind == "write" for kind, _ in deaths) > 2 * expected[1]
     assert count_gone(client) <= run.journal.paid + run.journal.fees <= run.journal.limit
+    return client
 
 
 def test_a_call_that_is_still_in_the_mempool_is_not_sent_again(compiled: Compile, tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ from solvent.ml.submitter.train_call.reuse.request_text import describe_terms
 from solvent.ml.training import compiler_version
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.datasets.data import Dataset
-from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.ml.training.program_limit import ProgramLimit, get_program_limit
 
 DIRECT = ("clip_norm", "features", "mapped", "quick_gelu", "int8")
 """Settings that a fingerprint holds by name. The others count by their effect on steps, weights, rates or samples."""
@@ -95,6 +95,8 @@ class Fingerprint:
     """Where PyTorch's generator was when the call began (`mark_stream`)."""
     reinitializes: bool | None = None
     """The call's ``reinitialize``; None for a task from before that keyword, which stands for both values."""
+    is_before_plans: bool = False
+    """Whether it was compiled for a runtime that takes only one step program."""
 
     @property
     def start_weights(self) -> str:
@@ -137,6 +139,7 @@ def take_fingerprint(
             has_derived_seed=True,
             draws=draws,
             reinitializes=objects.config.reinitialize,
+            is_before_plans=get_program_limit() is ProgramLimit.OLD_RUNTIME,
         )
 
 
@@ -156,7 +159,7 @@ def _choose_observed_batch(objects: UserObjects, bundle: Bundle, samples: Datase
     """Return the batch on which the model's operations are observed: a shorter one if there is one, else the first."""
     config = objects.config
     if not config.features and not config.mapped:
-        program = check_bytes(bundle.as_traced.record.train)
+        program = bundle.as_traced.programs.first
         shorter = next(iter(list_shorter(program, samples, config.batch_size)), None)
         if shorter is not None:
             rows, shorter_samples = shorter
@@ -181,6 +184,8 @@ def _describe_settings(objects: UserObjects, training: Training) -> dict[str, An
     if config.arrangement and config.arrangement.steps:
         recorded = config.arrangement.steps
         settings["recording"] = [recorded.updates, recorded.weights, config.momenta]
+    if config.arrangement and len(config.arrangement.shapes) > 1:  # equal stored samples can be sliced differently
+        settings["shapes"] = [repr(config.arrangement.shapes), config.arrangement.shape_of_step]
     for name in DIRECT:
         value = getattr(config, name)
         if value:  # a new setting changes nothing until it is used

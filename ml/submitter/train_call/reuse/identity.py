@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from solvent.formats.step_programs import is_plan
 from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.submitter.accounting.task_names import Note
 from solvent.ml.submitter.inputs.equivalence import (
@@ -76,14 +77,16 @@ class TrainingIdentity:
         return Verdict.UNKNOWN
 
     def may_be_misread(self, task_id: bytes, note: Note) -> bool:
-        """Return whether another `compiler_version` may have made a task of this very call.
+        """Return whether another `compiler_version` or runtime may have made a task of this very call.
 
         Samples, programs, steps, stops and terms then prove nothing. Only the start and the model's shapes do. A
         confirmed task stays in doubt, since the user may have given its id to another script than its own.
         """
         ours = self.fingerprint
         theirs = read_fingerprint(task_id)
-        if theirs.version == ours.version and not theirs.is_confirmed:
+        # After the network's upgrade, the same release stores the same batches in other shapes.
+        is_upgraded = theirs.is_before_plans and is_plan(self.bundle.record.train)
+        if theirs.version == ours.version and not theirs.is_confirmed and not is_upgraded:
             return False
         if not note.spec or not self._has_same_part(decode_spec(note)) or theirs.start_weights != ours.start_weights:
             return False
@@ -172,5 +175,5 @@ class TrainingIdentity:
 
 def _list_fresh(fingerprint: Fingerprint, bundle: Bundle) -> set[str]:
     """Return a model's weights that its constructor drew. Computed buffers are fresh too, but not random."""
-    trained = bundle.fresh_tensors - find_untouched(check_bytes(bundle.record.train))
+    trained = bundle.fresh_tensors - find_untouched(bundle.programs.first)
     return {*fingerprint.fresh.split(), *(name.removeprefix("model.") for name in trained)}

@@ -31,7 +31,7 @@ def build_question(subject: str, tasks: Sequence[PaidTask], outcome: str, ours: 
     :param outcome: what a task's id as ``name`` does, such as "returns its score".
     :param ours: what the call has compiled, if that can be compared with the tasks.
     """
-    lines = [f"another release of Solvent or PyTorch compiled what may or may not be this {subject}:"]
+    lines = [f"another release of Solvent, PyTorch or the runtime made what may or may not be this {subject}:"]
     lines += [f"- {task.describe()}" for task in tasks]
     if ours is not None:
         lines.append(f"This call has {_describe_settings(ours)}.")

@@ -35,9 +35,9 @@ from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import TaskSpec
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.vm.gas import gas_units
+from solvent.runtime.vm.plan import StepPrograms
 from solvent.text.terminal import print_line
 
 PART_GAS = 200_000_000_000
@@ -130,7 +130,7 @@ def _get_stops(run: Run) -> tuple[int, ...]:
 
 def _measure_step_gas(run: Run) -> int:
     """The division decides which random numbers a part draws, so the reports for a trainer's logs do not count."""
-    return gas_units(check_bytes(run.builder.bundle.without_reports.record.train).gas)
+    return gas_units(run.builder.bundle.without_reports.mean_step_operations)
 
 
 def _add_stops(run: Run, optional_stops: Sequence[int]) -> tuple[int, ...]:
@@ -158,13 +158,13 @@ def split_long_parts(stops: Sequence[int], update_ends: Sequence[int], step_gas:
 
 def _can_start_unsettled(run: Run, sent: TaskSpec | None, budget: int | None, name: str) -> bool:
     """Return whether a run's parts can start from unsettled proofs. If not, each waits for the one before."""
-    record = run.builder.bundle.record
+    bundle = run.builder.bundle
     if run.request.hosting.data_urls or run.request.hosting.folder:  # these serve the whole recording, and no part
         return False
-    if sent is not None and sent.program != check_bytes(record.train).root:  # another release compiled it
+    if sent is not None and sent.program != bundle.program_root:  # another release compiled it
         return False
     # A seed promises the same bits, however the market and the budget divide the loop. A cut part draws other numbers.
-    if run.request.seed is not None and _draws_random_numbers(record.train):
+    if run.request.seed is not None and _draws_random_numbers(bundle.programs):
         print_line("With a `seed` in the request and dropout, each part waits for the one before to settle.")
         return False
     try:
@@ -187,8 +187,8 @@ def _has_workers(offer: Offer) -> bool:
     return not needs.obstacle and needs.solvers > 0 and needs.verifiers >= offer.spec.verifiers
 
 
-def _draws_random_numbers(train: bytes) -> bool:
-    return any(node.op == "uniform" for node in check_bytes(train).program.nodes)
+def _draws_random_numbers(steps: StepPrograms) -> bool:
+    return any(node.op == "uniform" for checked in steps.programs for node in checked.program.nodes)
 
 
 def _try_one_task(run: Run, stops: tuple[int, ...]) -> bool:

@@ -36,7 +36,6 @@ from solvent.ml.submitter.train_call.training_bar import TrainingBar
 from solvent.ml.training.checkpoints.metric_log import MetricTable
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import RETENTION
 from solvent.text.terminal import print_line
 
@@ -150,7 +149,7 @@ class PaidParts(Parts):
     def read_losses(self) -> Sequence[float]:
         loop, run, part = self._loop, self._start.run, self._part
         finished = run.journal.rounds[part.round_number].ranking[0]
-        program = check_bytes(run.builder.bundle.record.train)
+        program = run.builder.bundle.programs.first
         self._metrics = patiently(run.client, lambda: fetch_metrics(run.client, finished.task, program))
         _, *task_steps = part.steps.values()
         losses, is_complete = read_losses(run.client, finished.task, task_steps)

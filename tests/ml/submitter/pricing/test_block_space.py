@@ -65,8 +65,8 @@ def test_a_model_of_forty_eight_layers_fits_a_block_of_every_network() -> None:
 def test_a_development_chain_has_the_blocks_of_a_network() -> None:
     chain: Any = LedgerConnection({}, {}, draft_version())
     chain.skip(2)
-    submission = build_placeholder(encode(SPEC), encode(deep_program(100)), encode(deep_program(1)))
-    require_block_space(chain, submission, tasks.Options(recompute=True))
+    programs = encode(deep_program(100)), encode(deep_program(1))
+    require_block_space(chain, encode(SPEC), *programs, tasks.Options(recompute=True))
     assert chain.read(system.PARAMETERS).block.weight_limit == get_preset_block("dev").weight_limit
 
 

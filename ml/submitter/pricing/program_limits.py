@@ -1,0 +1,43 @@
+"""How many step programs a request's tasks may have on a network, and refusing a compiled task that has more."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from solvent.client import Client
+from solvent.formats.step_programs import is_plan
+from solvent.ml.submitter.errors import InvalidRequest, UnsupportedRuntime
+from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
+from solvent.ml.submitter.request import Request
+from solvent.ml.training.program_limit import ProgramLimit
+from solvent.runtime.pallets import tasks
+
+if TYPE_CHECKING:
+    from solvent.ml.training.bundle import Bundle
+
+REMEDY = "Nothing was paid. Submit its task file instead, or compile that with `solvent task compile --one-program`"
+
+
+def choose_limit(client: Client, request: Request) -> ProgramLimit:
+    """Return the limit under which a training is compiled for a request on the client's network."""
+    if request.mode != tasks.EXACT:
+        return ProgramLimit.TOLERANT
+    with suppress(UnsupportedRuntime):  # pricing reports that, and a paid result can still be loaded
+        if require_task_runtime(client) >= tasks.PLANS_SINCE:
+            return ProgramLimit.PRIVATE if request.readers else ProgramLimit.NONE
+    return ProgramLimit.OLD_RUNTIME
+
+
+def require_within_limit(bundle: Bundle, limit: ProgramLimit) -> None:
+    """Raise `InvalidRequest` if a bundle, which may have been compiled for other terms, exceeds a limit."""
+    if not is_plan(bundle.record.train) or limit is ProgramLimit.NONE:
+        return
+    if limit is not ProgramLimit.PRIVATE:
+        count = len(bundle.programs.programs)
+        raise InvalidRequest(f"the compiled task has {count} step programs, and {limit.reason}. {REMEDY}")
+    if bundle.shows_lengths:
+        raise InvalidRequest(
+            "the compiled task has step programs for several lengths of rows. Their order is public, so it would show "
+            f"how long the sequences of each step are, even with `readers`. {REMEDY}"
+        )
