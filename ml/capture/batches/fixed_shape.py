@@ -17,6 +17,7 @@ from torch import nn
 from solvent.ml.capture.batches.arrangement import (
     DROP_LAST,
     PACKING,
+    PADDING,
     Arrangement,
     Fields,
     Step,
@@ -204,9 +205,11 @@ def pad(recording: Recording, shapes: Mapping[str, Shape], probe: Probe | None, 
     limit = get_program_limit()
     plan = plan_padding(batches, shapes, probe, may_weigh)
     _require_programs(batches, plan, limit)
+    # No program takes an empty tensor, so a batch with one stays padded.
+    unavoidable = {PADDING} if any(not array.size for fields in batches for array in fields.values()) else set()
     while True:
         updates, effects, trials = _try_plan(recording, plan, probe, limit)
-        plans = (plan.without(change) for change in effects.list_inexact_changes())
+        plans = (plan.without(change) for change in effects.list_inexact_changes() if change not in unavoidable)
         better = next((other for other in plans if limit.allows(*other.count_shapes(batches))), None)
         if better is None:
             break

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 import torch
@@ -29,6 +29,8 @@ class Padding:
     shapes: Mapping[str, Shape]
     values: Mapping[str, float]
     is_left: bool = False
+    changes_buffers: bool = False
+    """Whether a probe has seen it change what the model writes into its buffers, though not the gradients."""
 
     def apply(self, fields: Fields, most: int | None = None) -> dict[str, Array]:
         """Pad a batch, by at ``most`` so many positions."""
@@ -140,7 +142,7 @@ def choose_padding(batches: Sequence[Fields], shapes: Mapping[str, Shape], probe
             if _are_close(buffers, padded_buffers):
                 agreeing = [candidate]
                 break
-            agreeing.append(candidate)
+            agreeing.append(replace(candidate, changes_buffers=True))
     if not agreeing:
         return None
     chosen = agreeing[0]

@@ -62,9 +62,10 @@ class PaddingEffects:
         self._plan = plan
         self._changes = changes
         self._probe = probe
+        self._is_padding_right = plan.is_padding_checked and not plan.padding.changes_buffers
         # The updates that each change is taken to make wrong.
         self._wrong = {
-            PADDING: set[int]() if plan.is_padding_checked else set(changes.padded),
+            PADDING: set[int]() if self._is_padding_right else set(changes.padded),
             FILLING: set[int](),
         }
         # The changes that were right where they were chosen, but may be wrong in any update that has them.
@@ -145,9 +146,11 @@ class PaddingEffects:
     def describe_padding(self) -> str:
         """Return the note on padding; empty if it changes nothing."""
         plan = self._plan
-        if not plan.shapes or (plan.is_padding_checked and PADDING not in self._doubted):
+        if not plan.shapes or (self._is_padding_right and PADDING not in self._doubted):
             return ""
-        if plan.is_padding_checked:
+        if plan.padding.changes_buffers:
+            effect = "changes the model's buffers"
+        elif plan.is_padding_checked:
             effect = "may change the loss at other weights or in some batches"
         elif self._probe:
             effect = "changes the loss"

@@ -270,6 +270,26 @@ def test_padding_that_no_programs_can_avoid_is_refused(limit: ProgramLimit, coun
     assert [words in refusal for refusal in arranged.refusals] == [True]
 
 
+def test_a_batch_without_tokens_is_padded_and_refused() -> None:
+    empty = {"input_ids": torch.ones(4, 0, dtype=torch.long), "labels": torch.ones(4, dtype=torch.long)}
+    arranged = describe_texts([*list_texts((4, 3), (4, 2)), empty]).arrangement
+    assert (len(arranged.shapes), len(arranged.refusals)) == (1, 1)
+
+
+def test_batches_keep_their_lengths_if_padding_changes_only_a_buffer() -> None:
+    def loss(model: nn.Module, batch: Batch) -> Tensor:
+        model.positions.add_(batch["input_ids"].numel())
+        return model(batch["input_ids"]).pow(2).sum()
+
+    model = nn.Embedding(5, 2, padding_idx=0)
+    model.register_buffer("positions", torch.zeros(()))
+    updates = [[({"input_ids": batch["input_ids"]}, 1.0)] for batch in list_texts((4, 3), (4, 2))]
+    recorded = record(updates), model, loss, torch.optim.SGD(model.parameters())
+    assert from_recording(*recorded).arrangement.length_count == 2
+    with limiting_programs(ProgramLimit.TOLERANT):
+        assert "changes the model's buffers" in from_recording(*recorded).arrangement.refusals[0]
+
+
 def test_eight_lengths_are_kept() -> None:
     arranged = describe_texts(list_texts(*((4, length) for length in range(2, 10)))).arrangement
     assert (len(arranged.shapes), arranged.refusals) == (8, ())
