@@ -147,8 +147,8 @@ def test_every_program_reads_frozen_weights_in_half_precision(tmp_path: Path) ->
     class Adapted(nn.Module):
         def __init__(self) -> None:
             super().__init__()
-            self.base = nn.Parameter(X.reshape(4, 40).bfloat16(), requires_grad=False)
-            self.head = nn.Linear(40, 4)
+            self.base = nn.Parameter(X.reshape(4, 40).repeat(1, 2).bfloat16(), requires_grad=False)
+            self.head = nn.Linear(80, 4)
 
         def forward(self, x: Tensor) -> Tensor:
             return self.head(x @ self.base.float())
