@@ -27,7 +27,7 @@ def list_diverged(
 
     :param was_infinite: tells that by a tensor's name. By default the ``bundle`` does; without one, only NaN counts.
     """
-    frozen = find_untouched(check_bytes(bundle.record.train)) if bundle else frozenset()
+    frozen = find_untouched(bundle.programs.first) if bundle else frozenset()
     diverged = []
     for name, array in state.items():
         if not name.startswith(MODEL) or name in frozen or array.dtype.kind != "f" or not array.size:
