@@ -55,7 +55,7 @@ def compute_overhead(workloads: Sequence[Workload]) -> int:
     game = GAME_BYTES + 4 * (training.steps + operations // GROUP) + training.value_bytes // 4096
     overhead = FIXED_BYTES + DISPUTES * game
     for workload in workloads:
-        if batch_bytes := _count_batch_bytes(workload.programs[0]):
+        if batch_bytes := count_batch_bytes(workload.programs[0]):
             data = workload.data
             page_bytes = 128 * (1 + data.sample_count // DATA_PAGES) * len(data.fields)
             overhead += ORDER_BYTES * data.sample_count + 8 * data.batch_size + batch_bytes + page_bytes
@@ -77,7 +77,8 @@ def count_longest_recipe(program: CheckedProgram) -> int:
     return GROUP * groups
 
 
-def _count_batch_bytes(program: CheckedProgram) -> int:
+def count_batch_bytes(program: CheckedProgram) -> int:
+    """Return the bytes of the samples that one step reads."""
     inputs = enumerate(program.program.inputs)
     return sum(program.values[value].bytes for value, source in inputs if source.kind == "batch")
 

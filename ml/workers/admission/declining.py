@@ -3,7 +3,7 @@
 Data may be unreachable for a moment, and disk space may be freed, so a worker retries for half of its time to accept.
 Then it declines, which costs nothing, and another worker is drawn. It declines at once a job beyond its limits or
 terms. It is drawn for such a job only if it has changed them since, or the chain does not know them. It also
-declines at once what it could never upload (`upload_room`) or run.
+declines at once what it could never upload (`upload_room`), defend (`dispute_limits`) or run.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from solvent.amounts import format_amount
 from solvent.client import NodeUnreachable
 from solvent.connection.blobs import limit_downloads
 from solvent.errors import UnknownNetwork
+from solvent.ml.workers.admission.dispute_limits import require_no_backlog
 from solvent.ml.workers.admission.upload_room import CannotUpload
 from solvent.ml.workers.inputs.private_tasks import require_readable
 from solvent.ml.workers.resources.compute import NoGpuMemory
@@ -70,6 +71,7 @@ def prepare_or_decline(
         _require_terms(session, decline.task)
         # Retried, since the submitter may still tag its keys, and a solver that declines at once is not drawn again.
         require_readable(session, decline.task)
+        require_no_backlog(session)
         with downloading_before(session, deadline):
             prepare()
     except NodeUnreachable:

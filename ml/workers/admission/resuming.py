@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from solvent.ml.dispute.costs import compute_overhead
+from solvent.ml.workers.admission.dispute_limits import require_time
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, admit_task
 from solvent.ml.workers.resources.compute import NoGpuMemory
 from solvent.ml.workers.service.session import Session
@@ -12,7 +13,8 @@ from solvent.runtime.pallets.tasks import TaskSpec
 
 
 def reserve_disputes(session: Session, task_inputs: TaskInputs) -> None:
-    """Reserve the memory that a task's disputes may take. Raises `NoRoom`."""
+    """Reserve the memory that a task's disputes may take. Raises `NoRoom`, or `TooSlow` as `require_time` does."""
+    require_time(session, task_inputs)
     session.reservations.reserve_overhead(task_inputs.task, compute_overhead(task_inputs.workloads))
 
 

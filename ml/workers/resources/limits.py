@@ -56,7 +56,7 @@ class CannotRun(TaskRefused):
 
 
 class TooSlow(CannotRun):
-    """A task's recomputation takes longer than the chain assumes."""
+    """A task's recomputation or disputes take longer than the chain assumes."""
 
 
 class NoRoom(TaskRefused):
