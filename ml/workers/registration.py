@@ -86,7 +86,7 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     if is_ended and offer.capacity:
         record_departure(session)
     if is_ended or not offer.capacity:
-        if record is None or not record.jobs:
+        if record is None or not _list_jobs(session, record):
             raise HasLeft(f"{session.address} has no open task as a {role}, and takes no new ones")
         if not record.capacity:
             return record
@@ -359,14 +359,19 @@ def refresh_registration(session: Session, role: str, offer: Offer) -> tuple[byt
             report_end(session, task_id)
         raise
     session.metrics.record = record
-    # A task that has waited a week for verifiers locks no stake, but pays only if its claims are still defended.
-    jobs = (*record.jobs, *(session.chain.read(proofs.UNSTAKED, (session.account, role)) or ()))
+    jobs = _list_jobs(session, record)
     session.prefetch(tasks.TASKS, jobs)
     session.prefetch(workers.LOCKS, ((session.account, task_id) for task_id in jobs))
     session.hold(jobs)
     for task_id in session.metrics.note_jobs(jobs):
         report_end(session, task_id)
     return jobs
+
+
+def _list_jobs(session: Session, record: Worker) -> tuple[bytes, ...]:
+    """Return a worker's open tasks. One that has waited a week for verifiers locks no stake, but pays only if its
+    claims are still defended."""
+    return (*record.jobs, *(session.chain.read(proofs.UNSTAKED, (session.account, record.role)) or ()))
 
 
 def _register_or_continue(session: Session, role: str, offer: Offer) -> Worker:
@@ -379,7 +384,7 @@ def _register_or_continue(session: Session, role: str, offer: Offer) -> Worker:
         record = ensure_registered(session, role, offer)
     except (SubmissionRefused, WaitTimedOut, ExtrinsicExpired) as error:
         current: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
-        if current is None or not current.jobs:
+        if current is None or not _list_jobs(session, current):
             raise
         if not session.metrics.is_offer_outdated:
             session.log.warn("offer_not_updated", reason=str(error))

@@ -286,8 +286,8 @@ class Verifier(HasStrategy):
         exact_segments = [segment for segment in segments if segment == 0 or not is_tolerant]
         try:
             failed = self._find_failure(proved, exact_segments)
-            if not failed:
-                self._check_model(proved)
+            if not failed and not self._check_model(proved, audit.deadline):
+                return False
             if is_tolerant and not failed and self._report_next(proved, audit, secret, segments):
                 return True
         except StateMissing as missing:
@@ -300,10 +300,13 @@ class Verifier(HasStrategy):
         self.session.log.event("verdict", task=proved.id.hex(), verdict=verdict, failed=list(failed))
         return True
 
-    def _check_model(self, proved: ProvedTask) -> None:
-        """Raise `StateForged` if a private task's model was placed as a wrong ciphertext. It is downloaded once."""
+    def _check_model(self, proved: ProvedTask, deadline: int) -> bool:
+        """Raise `StateForged` if a private task's model was placed as a wrong ciphertext. It is downloaded once.
+
+        Return whether the verdict may follow. A download that fails is tried again for half of the verdict's time.
+        """
         if self._checked_models.get(proved.id) == proved.task.attempt:
-            return
+            return True
         try:
             check_ciphertext(
                 self.session, proved.id, proved.proof, self.auditor.inputs_of(proved.id, proved.spec).layout
@@ -311,8 +314,12 @@ class Verifier(HasStrategy):
         except StateForged:
             raise
         except StateMissing as missing:  # a verifier cannot demand it, and the submitter still can object
+            may_come = self.demander.may_come(proved.id, proved.task.attempt, missing, deadline)
+            if may_come or self.session.clock() < deadline - proved.task.estimate.verdict_blocks // 2:
+                return False
             self.session.log.warn("model_unchecked", task=proved.id.hex(), reason=missing.reason)
         self._checked_models[proved.id] = proved.task.attempt
+        return True
 
     def _find_failure(self, proved: ProvedTask, segments: Sequence[int]) -> tuple[int, ...]:
         """Return the first segment whose exact replay differs, if any: one decides. The initialisation comes first,

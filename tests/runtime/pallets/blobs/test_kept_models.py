@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import count
 from typing import Any
 
 import pytest
@@ -222,6 +223,25 @@ def test_the_verifier_proves_a_wrong_ciphertext_while_the_submitter_is_away(monk
         market.run(lambda: phase(market, task) == "void")
         assert market.slashes(task) == {account(SOLVER): market.task(task).estimate.solver_lock}
         assert gain(market, VERIFIER) > 0
+
+
+@pytest.mark.parametrize("failures", [3, 10**6], ids=["for a moment", "for good"])
+def test_a_verifier_that_cannot_download_a_ciphertext_tries_again_but_keeps_its_deadline(
+    failures: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    seal, tries = withheld_checkpoints.seal_tensor, count()
+
+    def check_ciphertext(*arguments: Any) -> None:
+        if next(tries) < failures:
+            raise withheld_checkpoints.StateMissing(11, "no peer has it")
+        withheld_checkpoints.check_ciphertext(*arguments)
+
+    monkeypatch.setattr(withheld_checkpoints, "seal_tensor", lambda *given: seal(*given[:-1], bytes(len(given[-1]))))
+    monkeypatch.setattr("solvent.ml.workers.verifier.check_ciphertext", check_ciphertext)
+    with proved(terms=TaskTerms(readers=(SOLVER, VERIFIER))) as (market, task):
+        market.run(lambda: phase(market, task) in ("void", "window"))
+        assert phase(market, task) == ("void" if failures == 3 else "window")
+        assert account(VERIFIER) not in market.slashes(task)
 
 
 def test_a_solver_of_the_last_release_sees_the_demand_as_a_dispute() -> None:
