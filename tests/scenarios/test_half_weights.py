@@ -18,10 +18,12 @@ from safetensors.torch import load_file
 import solvent
 from solvent.bench.market.shard_faults import REQUEST
 from solvent.cli.cache import command as cache
+from solvent.extrinsics.sending import send_and_wait
 from solvent.machine.directories import data_path
 from solvent.ml.capture.stages import passes as passes_stage
 from solvent.ml.submitter import Request, Start, Submitter
 from solvent.ml.submitter.engine.cache_limit import FROZEN_FILE
+from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.tasks.results import Trained, fetch_final_state, forget_end, kept_folder
@@ -206,6 +208,7 @@ def test_the_cache_is_pruned_to_its_limit_except_for_what_a_run_needs(
     assert (listed["bytes"], listed["needed"], listed["limit"]) == (BASE.nbytes, BASE.nbytes, 20 << 30)
     assert ask_cache("prune") == {"freed": 0}
     run.result()
+    market.run(lambda: not list(tasks.KEPT_MODELS.keys(market.state)), 5)  # the models of all parts are released
     assert ask_cache("prune", "--keep", "1MiB") == {"freed": 0}
     assert ask_cache("prune") == {"freed": 0}, "a kept model needs its frozen weights"
     (listing,) = kept_folder().glob(f"*/{FROZEN_FILE}")
@@ -218,6 +221,16 @@ def test_the_cache_is_pruned_to_its_limit_except_for_what_a_run_needs(
     again = solvent.Run.open(run.folder, secret_key_of(SUBMITTER), client_of(market)).result()
     assert np.array_equal(again.state[STORED], bundle.start[STORED]), "from the node"
     shutil.rmtree(kept_folder())
+    assert ask_cache("prune") == {"freed": BASE.nbytes}
+
+
+def test_a_task_that_ends_without_a_model_keeps_no_frozen_weights(bundle: Bundle, tmp_path: Path) -> None:
+    market = start_market(tmp_path)
+    run = submit(market, bundle)
+    assert ask_cache("prune") == {"freed": 0}
+    send_and_wait(client_of(market), secret_key_of(SUBMITTER), "tasks", tasks.Cancel(run.journal.entries[0].task))
+    with pytest.raises(NoResult, match="cancelled"):
+        run.result()
     assert ask_cache("prune") == {"freed": BASE.nbytes}
 
 

@@ -96,6 +96,12 @@ def keep_frozen_weights(bundle: Bundle, task_id: bytes) -> None:
         write_atomically(kept_folder() / task_id.hex() / FROZEN_FILE, "\n".join(roots).encode())
 
 
+def forget_frozen_weights(task_id: bytes) -> None:
+    """Undo `keep_frozen_weights` for a task that has ended without a model."""
+    with suppress(OSError):
+        (kept_folder() / task_id.hex() / FROZEN_FILE).unlink()
+
+
 def _find_needed_roots() -> set[str]:
     """Return the roots, in hex, of the tensors that runs may still upload, and of the frozen weights of results."""
     roots: set[str] = set()

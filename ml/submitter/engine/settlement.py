@@ -13,6 +13,7 @@ from solvent.client import BadAnswer, Client
 from solvent.extrinsics.sending import send_and_wait
 from solvent.ml.submitter.accounting.journal import Entry, EntryState
 from solvent.ml.submitter.accounting.payment_record import may_be_pruned
+from solvent.ml.submitter.engine.cache_limit import forget_frozen_weights
 from solvent.ml.submitter.engine.context import RunContext
 from solvent.ml.submitter.engine.evidence import save_evidence, save_losses
 from solvent.ml.submitter.errors import BudgetExceeded
@@ -41,7 +42,8 @@ class InterimProofs(NamedTuple):
 def record_costs(context: RunContext) -> None:
     """Journal what the tasks that have ended cost, which frees the rest of their escrows in the budget.
 
-    Their evidence is saved first. A task that a poll has just found running is not read this time.
+    Their evidence is saved first, and what was kept for their models is released. A task that a poll has just found
+    running is not read this time.
     """
     running, context.seen_running = context.seen_running, set()
     for entry in context.journal.entries:
@@ -57,6 +59,9 @@ def record_costs(context: RunContext) -> None:
             task = _read_ended(context.client, entry.task)
         if task is not None and task.status == tasks.TaskStatus.SETTLED:
             _archive(context, entry, task.spec)
+            context.delivery.release(entry.task, is_superseded=entry.round < len(context.journal.rounds) - 1)
+        elif task is not None and entry.paid is None:  # only then was its ending proven just now
+            forget_frozen_weights(entry.task)
         if entry.paid is None:
             entry.paid = paid_for(task)
         entry.is_archived = True

@@ -14,6 +14,7 @@ from solvent.formats.step_programs import unpack_steps
 from solvent.keys import ProxySeed, account_of
 from solvent.ml import training
 from solvent.ml.progress import stage, transferring
+from solvent.ml.submitter.engine.cache_limit import forget_frozen_weights
 from solvent.ml.submitter.engine.dev_admission import wait_for_admission
 from solvent.ml.submitter.engine.placement import build_placement, require_placeable
 from solvent.ml.submitter.engine.stored_programs import list_unstored
@@ -225,6 +226,7 @@ def cancel_task(client: Client, secret_key: bytes, task_id: bytes) -> int:
     take_snapshot(client, task_id)  # only to raise `UnknownTask`
     outcome = send_and_wait(client, secret_key, "tasks", tasks.Cancel(task_id))
     require_accepted(outcome, "to cancel the task")
+    forget_frozen_weights(task_id)
     return next(event.refund for _, _, event in outcome.events if isinstance(event, tasks.Cancelled))
 
 

@@ -1,4 +1,4 @@
-"""Getting a task's model onto this machine (`results.kept_folder`), and then releasing those who keep it.
+"""Getting a task's model onto this machine (`results.kept_folder`), and releasing those who keep it.
 
 The chain itself makes the solver deliver the model. If holders sign for it and serve nothing, or a private task's
 ciphertext is wrong, the submitter objects as a worker does (`solvent.ml.workers.audit.withheld_checkpoints`). The model
@@ -110,7 +110,7 @@ class Delivery:
         self._missing: dict[bytes, Proof] = {}
         """Task id -> its proof whose final state could not be downloaded."""
         self._released: set[bytes] = set()
-        """The placements of models that this process has released, or cannot."""
+        """The placements of models that this process has released."""
         self._tries = Counter[bytes]()
         self._notices: set[tuple[bytes, _Notice]] = set()
 
@@ -130,7 +130,7 @@ class Delivery:
         if proof is None:
             return False
         if (task_id, proof.attempt) in self._downloaded:
-            self._release(task_id, task, proof, kept)
+            self.release(task_id)
             return True
 
         board: Board = self._client.read(proofs.AUDITS, task_id)
@@ -147,7 +147,7 @@ class Delivery:
                 yield from self._demand(task_id, task, board, missing)
             return False
         self._downloaded.add((task_id, proof.attempt))
-        self._release(task_id, task, proof, kept)
+        self.release(task_id)
         if self._missing.pop(task_id, None):
             yield Waiting(f"The model of {_label(task_id)} has arrived.")
         return True
@@ -160,18 +160,26 @@ class Delivery:
         """Return whether `secure` has failed to download a task's final state, and is yet to report how that ended."""
         return task_id in self._missing
 
-    def _release(self, task_id: bytes, task: Task, proof: Proof, kept: tasks.KeptModel | None) -> None:
-        """Release a downloaded model, if its copy is on disk. The call is free, and nothing waits for its block."""
+    def release(self, task_id: bytes, is_superseded: bool = False) -> None:
+        """Release the model of a settled task, if its copy is on disk, or if it ``is_superseded`` by a later task's.
+
+        The call is free, and nothing waits for its block. Before the settlement the model is never released: its
+        submitter may switch off then, and come back on another machine.
+        """
         secret_key = self._session.secret_key
-        is_needed_by_audits = task.spec.mode == tasks.TOLERANT and task.status in proofs.LIVE_STATUSES
-        if kept is None or kept.placement in self._released or is_needed_by_audits:
+        task = read_task(self._client, task_id)
+        if task is None or task.status != tasks.TaskStatus.SETTLED:
             return
-        self._released.add(kept.placement)
+        kept = read_kept(self._client, task_id)
+        proof: Proof | None = self._client.read(proofs.PROOFS, task_id)
+        if kept is None or proof is None or kept.placement in self._released:
+            return
         if not secret_key or self._session.account != task.submitter:
             return
         end = End(proof.manifest, proof.checkpoints[-1], is_settled=False)
         with suppress(SolventError, OSError):  # the placement then ends by itself
-            if has_copy(self._client, task_id, end):
+            if is_superseded or has_copy(self._client, task_id, end):
+                self._released.add(kept.placement)
                 send(self._client, secret_key, "disputes", disputes.ReleaseModel(task_id, end.root))
 
     def _is_pausing(self, task_id: bytes, board: Board) -> bool:

@@ -106,8 +106,8 @@ def advise_on_absence(client: Client, task_ids: Collection[bytes]) -> Advice:
         data = "the network has the data that no hub or URL of yours serves"
     kept = show_duration(week_blocks(network) * network.block.slot_milliseconds / 1000)
     return Advice(
-        f"You may switch off now: {data}, and keeps the model until this machine has downloaded it, for at most {kept} "
-        "after the task settles. If the run has more tasks, they wait until you resume it.",
+        f"You may switch off now: {data}, and keeps the model until you fetch it after the task settles, for at most "
+        f"{kept}. If the run has more tasks, they wait until you resume it.",
         is_last=True,
     )
 

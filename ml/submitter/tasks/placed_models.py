@@ -39,7 +39,7 @@ def describe_keeping(client: Client, task_id: bytes) -> str:
     seconds_per_block = network.block.slot_milliseconds / 1000
     if task.status not in tasks.OVER:
         time = show_duration(week_blocks(network) * seconds_per_block)
-        return f"The network keeps the model until you have downloaded it, for at most {time} after the task settles."
+        return f"After the task settles, the network keeps the model until you have it, for at most {time}."
     kept = read_kept(client, task_id)
     if kept is None:
         return ""

@@ -565,8 +565,8 @@ def follow(
         if keys is not None:
             keys.rotate_exposed()
         worker_watch.check([task_id])
-        yield from secure(task_id)
         snapshot = watcher.poll([task_id])[task_id]
+        yield from secure(task_id)  # after the poll, so that it also sees the settlement which ends the following
         if snapshot is None:
             return False
         yield from watcher.absence.advise(() if snapshot.over else [task_id])

@@ -16,7 +16,9 @@ import solvent
 from solvent.amounts import format_amount
 from solvent.downloads.url_policy import Reach
 from solvent.errors import FetchFailed, WaitTimedOut
+from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter import Hosting, Request, Rule, Start, Submitter
+from solvent.ml.submitter.engine.cache_limit import FROZEN_FILE
 from solvent.ml.submitter.engine.submission import cancel_task
 from solvent.ml.submitter.errors import (
     AlreadyCompiled,
@@ -31,6 +33,7 @@ from solvent.ml.submitter.errors import (
 from solvent.ml.submitter.events import RoundFinished, RunFinished
 from solvent.ml.submitter.plan import Parts
 from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.tasks.results import kept_folder
 from solvent.ml.submitter.tasks.snapshots import find_tasks, take_snapshot
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import DATA_FILE, SCALARS_FILE, Bundle
@@ -167,7 +170,9 @@ def test_without_a_solver_a_task_waits_and_is_cancelled(home: None, bundle: Bund
             price_task(me, bundle, Request(start=Start(continues=task)))
         with pytest.raises(InvalidRequest, match="not from a file such as"):
             price_task(me, bundle, Request(start=Start(continues=tmp_path / "state")))
+        write_atomically(frozen_weights := kept_folder() / task.hex() / FROZEN_FILE, b"")
         assert 0 < cancel_task(client, me.seed, task) < client.read(tasks.TASKS, task).estimate.escrow
+        assert not frozen_weights.exists()
         with pytest.raises(ChainRefused, match=r"tasks\.WrongStatus"):
             cancel_task(client, me.seed, task)
         with pytest.raises(PartFailed, match="cancelled"):

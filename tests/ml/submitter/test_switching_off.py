@@ -60,7 +60,7 @@ def test_it_may_switch_off_once_the_receipts_are_final_and_is_told_again_for_the
             client.finalize()
             (leave,) = advice.advise([task])
             assert leave.reason.startswith("You may switch off now: the network has the data, and keeps the model")
-            assert "until this machine has downloaded it" in leave.reason
+            assert "until you fetch it after the task settles" in leave.reason
             assert not list(advice.advise([task]))
 
 

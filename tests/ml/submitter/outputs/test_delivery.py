@@ -20,7 +20,7 @@ from solvent.ml.adversaries.cheats import Forger, train_segment
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.submitter.outputs import segment_replays
 from solvent.ml.submitter.outputs.verification import VerificationStatus, Verified
-from solvent.ml.submitter.tasks.results import fetch_final_state
+from solvent.ml.submitter.tasks.results import fetch_final_state, kept_folder
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import read_manifest
 from solvent.ml.training.tensors import Tensors
@@ -106,15 +106,18 @@ def test_a_model_that_comes_only_on_demand_is_paid_for_and_outlasts_every_server
 
 
 @pytest.mark.parametrize("readers", READERS)
-def test_a_model_that_is_served_is_kept_here_and_released_for_free(readers: str) -> None:
+def test_a_model_that_is_served_is_kept_here_and_released_for_free_once_it_has_settled(readers: str) -> None:
     with playing("testnet") as market:
         task = market.submit(SUBMITTER, TaskTerms(readers=READERS[readers]))
         market.run_to_status(task, "training")
         calls = system.nonce(market.state, account(SUBMITTER))
         messages = watch(market, task)
+        market.run(lambda: phase(market, task) == "window")
+        assert any((kept_folder() / task.hex()).iterdir())
+        assert tasks.KEPT_MODELS.get(market.state, task).status == "kept", "this machine may be lost before the end"
         require_paid(market, task)
+        market.run(lambda: not tasks.KEPT_MODELS.contains(market.state, task), 10)
         assert (messages, system.nonce(market.state, account(SUBMITTER))) == ([], calls + 1)
-        assert not tasks.KEPT_MODELS.contains(market.state, task)
         market.hosts.blobs.clear()
         assert fetch_final_state(cast(Client, market.connection(SUBMITTER)), task)
 
