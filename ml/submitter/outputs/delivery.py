@@ -161,14 +161,13 @@ class Delivery:
         return task_id in self._missing
 
     def release(self, task_id: bytes, is_superseded: bool = False) -> None:
-        """Release the model of a settled task, if its copy is on disk, or if it ``is_superseded`` by a later task's.
+        """Release a model when that is due, if its copy is on disk, or if it ``is_superseded`` by a later task's.
 
-        The call is free, and nothing waits for its block. Before the settlement the model is never released: its
-        submitter may switch off then, and come back on another machine.
+        The call is free, and nothing waits for its block.
         """
         secret_key = self._session.secret_key
         task = read_task(self._client, task_id)
-        if task is None or task.status != tasks.TaskStatus.SETTLED:
+        if task is None or not self._is_release_due(task):
             return
         kept = read_kept(self._client, task_id)
         proof: Proof | None = self._client.read(proofs.PROOFS, task_id)
@@ -181,6 +180,15 @@ class Delivery:
             if is_superseded or has_copy(self._client, task_id, end):
                 self._released.add(kept.placement)
                 send(self._client, secret_key, "disputes", disputes.ReleaseModel(task_id, end.root))
+
+    def _is_release_due(self, task: Task) -> bool:
+        """Return whether a task has settled. Until then its submitter may switch off, and return on another machine.
+
+        A development chain runs on this machine, so a second copy would only slow it down, unless audits read that.
+        """
+        if task.status in proofs.LIVE_STATUSES:
+            return task.spec.mode == tasks.EXACT and self._client.read(system.PARAMETERS).block.instant_finality
+        return task.status == tasks.TaskStatus.SETTLED
 
     def _is_pausing(self, task_id: bytes, board: Board) -> bool:
         """Return whether the next download should wait, after several have failed."""
