@@ -23,7 +23,7 @@ from solvent.machine.directories import data_path
 from solvent.ml.capture.stages import passes as passes_stage
 from solvent.ml.submitter import Request, Start, Submitter
 from solvent.ml.submitter.engine.cache_limit import FROZEN_FILE
-from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.errors import PartFailed
 from solvent.ml.submitter.plan import Parts, Single
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.tasks.results import Trained, fetch_final_state, forget_end, kept_folder
@@ -208,7 +208,6 @@ def test_the_cache_is_pruned_to_its_limit_except_for_what_a_run_needs(
     assert (listed["bytes"], listed["needed"], listed["limit"]) == (BASE.nbytes, BASE.nbytes, 20 << 30)
     assert ask_cache("prune") == {"freed": 0}
     run.result()
-    market.run(lambda: not list(tasks.KEPT_MODELS.keys(market.state)), 5)  # the models of all parts are released
     assert ask_cache("prune", "--keep", "1MiB") == {"freed": 0}
     assert ask_cache("prune") == {"freed": 0}, "a kept model needs its frozen weights"
     (listing,) = kept_folder().glob(f"*/{FROZEN_FILE}")
@@ -229,7 +228,7 @@ def test_a_task_that_ends_without_a_model_keeps_no_frozen_weights(bundle: Bundle
     run = submit(market, bundle)
     assert ask_cache("prune") == {"freed": 0}
     send_and_wait(client_of(market), secret_key_of(SUBMITTER), "tasks", tasks.Cancel(run.journal.entries[0].task))
-    with pytest.raises(NoResult, match="cancelled"):
+    with pytest.raises(PartFailed, match="cancelled"):
         run.result()
     assert ask_cache("prune") == {"freed": BASE.nbytes}
 

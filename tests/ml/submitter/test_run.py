@@ -33,6 +33,7 @@ from solvent.ml.submitter.engine import collector
 from solvent.ml.submitter.engine.builder import Compile
 from solvent.ml.submitter.errors import BudgetExceeded, ChainRefused, InvalidRequest, NoResult, PartFailed, RunBusy
 from solvent.ml.submitter.events import RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
+from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.plan import Plan
 from solvent.ml.submitter.retry import Waiting
 from solvent.ml.submitter.tasks import settled_audits
@@ -159,6 +160,18 @@ def assert_survives_kills(
     assert sum(kind == "write" for kind, _ in deaths) > 2 * expected[1]
     assert count_gone(client) <= run.journal.paid + run.journal.fees <= run.journal.limit
     return client
+
+
+def test_the_models_of_all_parts_are_released_when_they_have_settled(
+    compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Delivery, "_is_release_due", lambda _, task: task.status == "settled")  # as on a real network
+    client = open_market(tmp_path, has_validator=True)
+    start(client, compiled, PLANS["parts"]).result()
+    parts = [task for _, task in client.items(tasks.TASKS)]
+    assert len(parts) == 2
+    assert all(any(payment.role == "storage" for payment in task.payments) for task in parts)
+    assert not client.items(tasks.KEPT_MODELS)
 
 
 def test_a_call_that_is_still_in_the_mempool_is_not_sent_again(compiled: Compile, tmp_path: Path) -> None:

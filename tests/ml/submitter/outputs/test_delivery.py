@@ -314,7 +314,7 @@ def test_a_true_proof_is_confirmed_at_no_cost(segments: int | None, count: int) 
         assert result.segments == 11, "a certificate counts the initialization too"
         assert result.summary.startswith("5 of 11 segments" if segments else "All 11 segments")
         require_paid(market, task)
-        assert system.nonce(market.state, account(SUBMITTER)) == calls + 1, "the release, which is free"
+        assert system.nonce(market.state, account(SUBMITTER)) == calls
 
 
 def test_after_the_window_a_false_segment_is_still_found_and_the_user_is_told_what_that_means() -> None:
