@@ -27,7 +27,7 @@ def test_constants_and_quantized_weights_are_restored_in_the_memory_of_the_large
 
 @pytest.mark.thorough
 def test_a_worker_reserves_faster_schedules_for_all_programs_and_the_cpu_takes_over(gpu: StandIn) -> None:
-    plan, allocation = language_plan(), Gpus("cuda", Mock()).allocation(bytes(32))
+    plan, allocation = language_plan((16, 8, 4)), Gpus("cuda", Mock()).allocation(bytes(32))
     executor = allocation.build_executor(plan.steps, 1, True, is_init=False)
     allocation.reserve(lambda: [executor])
     runner = StepRunner(plan.steps, plan.job, plan.inputs, executor=executor)

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.harness.tasks import build_order
 from solvent.cli.processes import ChildProcesses
 from solvent.errors import BadAnswer
 from solvent.ml.dispute.fast_tracer import first_layer_gradient
@@ -15,7 +17,7 @@ from solvent.ml.workers.inputs.task_inputs import admit_task
 from solvent.runtime.codec import replace
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.dispute.records import Verdict
-from solvent.runtime.pallets import disputes, tasks
+from solvent.runtime.pallets import disputes, groups, system, tasks
 from solvent.runtime.pallets.disputes import CHALLENGER_WON, DEFENDER_WON
 from solvent.runtime.vm.plan import StepPlan
 from tests.scenarios.market import SHORT_CLOCKS, SUBMITTER, DirectChain, Market
@@ -35,15 +37,15 @@ def market(tmp_path: Path) -> Market:
     return Market(tmp_path, DirectChain(SHORT_CLOCKS))
 
 
-def submit(market: Market, plan: TinyPlan, recompute: bool = False) -> bytes:
-    for blob in (plan.data_blob, plan.scalars_blob):
+def submit(market: Market, plan: TinyPlan, recompute: bool = False, readers: tuple[str, ...] = ()) -> bytes:
+    order = build_order(Rules.of(system.RULES_VERSION), market.state, SUBMITTER, plan, {}, readers)
+    for blob in order.blobs:
         market.chain.put_blob(blob, secret_key_of(SUBMITTER))
+    submission, *placement = order.calls
     session = market.session(SUBMITTER, "submitter")
-    for call in plan.list_calls(recompute):
+    for call in (*plan.list_calls(recompute, submission if readers else None), *placement):
         session.call("tasks", call)
-    if needs_placement(market.chain, plan.id):
-        session.call("tasks", tasks.PlaceData(plan.id, len(plan.data_blob)))
-    return plan.id
+    return order.task
 
 
 def assert_refuted(verdict: Verdict, plan: TinyPlan, step: int) -> None:
@@ -88,6 +90,23 @@ def test_a_false_accuser_loses(market: Market, recompute: bool) -> None:
     assert market.dispute().status == DEFENDER_WON
     assert market.chain.read(disputes.VERDICTS, 0).reason != "silence"
     assert set(market.slashes(name)) == {account("//Mallory")}
+    assert task.final_root == tiny_plan().compute_final_root()
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_the_readers_of_a_private_task_refute_a_cheat_and_train_it(market: Market) -> None:
+    market.verifier("//Verifier1")
+    market.solver("//Mallory", "corrupt", step=CHEAP_STEP)
+    name = submit(market, tiny_plan(), readers=("//Mallory", "//Solver1", "//Verifier1", "//Verifier2"))
+    market.run_until(name, "training", "proved")
+    market.verifier("//Verifier2")
+    market.solver("//Solver1")
+
+    task = market.run_until(name, "settled")
+
+    assert market.chain.read(groups.READERS, name) is not None
+    assert_refuted(market.chain.read(disputes.VERDICTS, 0), tiny_plan(), CHEAP_STEP)
     assert task.final_root == tiny_plan().compute_final_root()
 
 
@@ -165,7 +184,7 @@ def play_with_processes(folder: Path, solver: tuple[str, ...], verifier: tuple[s
 
 
 @pytest.mark.story
-@pytest.mark.thorough(except_cases=["cheap"])
+@pytest.mark.thorough
 @each_step
 def test_on_a_real_chain_a_cheat_loses_in_each_program(tmp_path: Path, step: int) -> None:
     verdict = play_with_processes(tmp_path, ("--strategy", "corrupt", "--corrupt-step", str(step)), ())

@@ -213,6 +213,7 @@ def test_programs_with_different_gates_are_refused() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_rows_of_three_lengths_keep_their_bits_and_share_one_optimizer() -> None:
     plan = language_plan(accumulates=True)
     assert_same_bits(plan.runner(), plan.start)
