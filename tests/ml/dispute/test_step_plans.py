@@ -25,7 +25,7 @@ def play(defender: ExecutorTracer, challenger: ExecutorTracer) -> Verdict:
         move = players[turn(game)].next_move(game)
         assert move is not None
         for tracer in (defender, challenger):
-            tracer.runner.advance(tracer.job.first_step + game.step + 1)
+            tracer.runner.advance(tracer.job.first_step + game.step % tracer.job.steps)
         game = apply_move(game, checked_of(game, defender.steps), move, turn(game), defender.steps.plan)
     return game
 
@@ -51,7 +51,7 @@ def test_the_honest_side_wins_in_each_program_of_a_later_segment(step: int, reco
 
 @pytest.mark.extended
 @pytest.mark.thorough
-@pytest.mark.parametrize("step", [0, 2, 5])
+@pytest.mark.parametrize("step", [0, 3, 5])
 def test_the_honest_side_wins_at_each_length_of_a_language_model(step: int) -> None:
     plan = language_plan()
     assert_honest_side_wins(plan, step, plan.list_schedules())
