@@ -62,13 +62,18 @@ class DisputeSummaryJson(_DisputeJson):
 
 
 class ClaimJson(TypedDict):
-    """The disputed claim: ``steps`` steps of ``program`` lead from state ``start`` to state ``end``."""
+    """The disputed claim: ``steps`` steps of ``program`` lead from state ``start`` to state ``end``.
+
+    ``program`` may be the hash of a task's ``plan``. ``stepProgram`` is the program that the disputed step runs; with a
+    plan, it is null until the challenger has selected that step.
+    """
 
     start: HashJson
     end: HashJson
     firstStep: int
     steps: int
     program: HashJson
+    stepProgram: HashJson | None
 
 
 class GameplaceJson(TypedDict):

@@ -152,6 +152,25 @@ class NamedTensorJson(TensorJson):
     name: str
 
 
+class PlannedProgramJson(TypedDict):
+    """One program of a plan. ``operations`` are the scalar operations of a step, and ``steps`` counts the task's steps
+    that run it."""
+
+    program: HashJson
+    nodes: int
+    operations: AmountJson
+    steps: int
+
+
+class PlanJson(TypedDict):
+    """The programs of a task whose batches have several shapes. ``order`` has the index of the program that each of the
+    task's first steps runs, for up to 256 steps. The whole order repeats after ``period`` steps."""
+
+    programs: list[PlannedProgramJson]
+    order: list[int]
+    period: int
+
+
 class ProgramFiguresJson(TypedDict):
     """A program's size. ``parameters`` counts the elements of the whole state, including the optimizer's. The model's
     own tensors are the entries of ``state`` whose names start with ``model.``."""
@@ -372,6 +391,7 @@ class StoredTaskJson(TaskSummaryJson):
     deadline: AmountJson
     rules: int
     program: ProgramFiguresJson | None
+    plan: PlanJson | None
     profile: ProfileJson | None
     proof: ProofJson | None
     result: ResultJson | None
@@ -423,12 +443,14 @@ class TaskDetailJson(StoredTaskJson):
     - ``reviewers`` are accounts that may not become the task's solver, because they were drawn to check the task, or
       won a dispute about it. An example is the verifier of an earlier solver's proof.
     - ``rules`` is the runtime version that the task's workers must support.
+    - ``plan`` is set if the task has several step programs. The spec's ``program`` is then the plan's hash, and
+      ``program`` describes the first of them.
     - ``readers`` is set if the task is private. Its workers are drawn from that allowlist.
     - ``losses`` is the blob with the loss of every step, once the solver has attached it. Each loss is a little-endian
       f32, and an unknown one has all bits set.
     - ``silences`` is the result of `tasks_silences`.
 
-    Once the clock has advanced by 300,000 since settlement, the chain prunes the ``program``, ``profile``,
+    Once the clock has advanced by 300,000 since settlement, the chain prunes the ``program``, ``plan``, ``profile``,
     ``requirements`` and ``proof``, which become null. A node with an index still returns the ``payments``.
     """
 

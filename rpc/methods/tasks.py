@@ -69,9 +69,9 @@ def estimate(
     allowlist: list[bytes] | None = None,
 ) -> EstimateJson:
     """Return the itemized cost of a task at its price limit, and the verifiers that could be drawn now to audit it.
-    `tasks.submit` would put this cost in escrow. ``spec``, ``program`` and ``initProgram`` are encoded. ``options`` is
-    the encoded `Options` of `tasks.submit_with_options`. ``allowlist`` has the accounts that may read a private
-    task."""
+    `tasks.submit` would put this cost in escrow. ``spec``, ``program`` and ``initProgram`` are encoded. For several
+    step programs, ``program`` is a `PackedPlan`. ``options`` is the encoded `Options` of `tasks.submit_with_options`.
+    ``allowlist`` has the accounts that may read a private task."""
     state = node.ledger.state()
     network, rules = system.parameters(state), system.RUNTIME_VERSION.get(state)
     try:

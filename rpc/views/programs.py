@@ -7,9 +7,10 @@ from typing import NamedTuple
 
 from cachetools import LRUCache
 
-from solvent.rpc.answers.tasks import InputJson, NodeJson, ProgramFiguresJson, ProgramJson
+from solvent.rpc.answers.tasks import InputJson, NodeJson, PlanJson, PlannedProgramJson, ProgramFiguresJson, ProgramJson
 from solvent.rpc.errors import InvalidParameter
 from solvent.rpc.param_types import MAX_PAGE
+from solvent.rpc.views.render import hex_of
 from solvent.rpc.views.scalars import shape_of
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -17,8 +18,10 @@ from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.operators import OPERATORS
+from solvent.runtime.vm.plan import count_runs
 
 MAX_OUTLINES = 16
+STEPS_SHOWN = 256
 
 
 class Outline(NamedTuple):
@@ -59,10 +62,22 @@ def _build_outline(program: ProgramView) -> Outline:
     return Outline(figures, summary.start_tensors, start_bytes, summary.is_deep)
 
 
-def checked_program(state: State, program_root: bytes) -> CheckedProgram | None:
-    """Return the checked form of a program that some task named."""
-    data = tasks.PROGRAMS.get(state, program_root)
-    return None if data is None else check_bytes(data)
+def render_plan(state: State, spec: tasks.TaskSpec) -> PlanJson | None:
+    """Render a task's plan; None if it has one program, or is pruned."""
+    plan = tasks.PLANS.get(state, spec.program)
+    if plan is None:
+        return None
+    programs: list[PlannedProgramJson] = []
+    for index, root in enumerate(plan.programs):
+        summary = tasks.SUMMARIES.get(state, root)
+        assert summary is not None
+        steps = count_runs(plan.order, index, spec.first_step, spec.steps)
+        programs.append(
+            {"program": hex_of(root), "nodes": summary.nodes, "operations": str(summary.gas), "steps": steps}
+        )
+    period = len(plan.order)
+    shown = range(spec.first_step, spec.first_step + min(spec.steps, STEPS_SHOWN))
+    return {"programs": programs, "order": [plan.order[step % period] for step in shown], "period": period}
 
 
 def render_program(

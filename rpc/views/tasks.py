@@ -27,7 +27,7 @@ from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks, pruned_tasks
 from solvent.rpc.views.assurance import render_assurance
 from solvent.rpc.views.presence import find_extension
-from solvent.rpc.views.programs import find_outline
+from solvent.rpc.views.programs import find_outline, render_plan
 from solvent.rpc.views.render import hex_of, render_record
 from solvent.rpc.views.scalars import f32_number
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
@@ -111,7 +111,7 @@ def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTa
     lineage = lineage_of(state, task)
     market, options = tasks.terms_of(state, task_id), tasks.options_of(state, task_id)
     drawn = pruned_tasks.pool_of(node, state, task_id)
-    outline = find_outline(state, task.spec.program)
+    outline = find_outline(state, tasks.first_program(state, task.spec.program))
     pool = drawn.pool if drawn else None
     is_upper_bound = options.recompute and _may_be_deep(state, task_id, task)
     assurance = render_assurance(task.spec, task.estimate, market, options, pool, is_upper_bound)
@@ -137,6 +137,7 @@ def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTa
         "deadline": str(task.deadline + extension),
         "rules": tasks.required_version_of(state, task_id),
         "program": outline.figures if outline else None,
+        "plan": render_plan(state, task.spec),
         "profile": profile_of(state, task_id, task),
         "proof": proof_of(node, state, task_id, task),
         "result": pruned_tasks.result_of(state, task_id, task),
@@ -147,7 +148,9 @@ def detail(node: NodeView, state: State, task_id: bytes, task: Task) -> StoredTa
 
 def _may_be_deep(state: State, task_id: bytes, task: Task) -> bool:
     """Return whether a task has a deep program, or may have had one that is pruned."""
-    outlines = [find_outline(state, root) for root in (task.spec.program, task.spec.init_program) if root]
+    plan = tasks.PLANS.get(state, task.spec.program)
+    training = plan.programs if plan else (task.spec.program,)
+    outlines = [find_outline(state, root) for root in (*training, task.spec.init_program) if root]
     is_possible = tasks.required_version_of(state, task_id) >= DEEP.since
     return any(outline.is_deep if outline else is_possible for outline in outlines)
 

@@ -313,13 +313,18 @@ class Player(InlineJobs):
         if event not in ("proof_registered", "segment_replayed", "segment_measured", "task_measured"):
             return
         task = tasks.require_task(self.connection.chain.state, bytes.fromhex(str(fields["task"])))
+        planned = tasks.SEGMENT_OPERATIONS.get(self.connection.chain.state, tasks.compute_task_id(task.spec))
         if event == "proof_registered":
-            skipped = sum(tasks.segment_steps(task.spec, segment) for segment in self.conduct.skipped(task.spec))
-            self.gas += task.estimate.gas - gas_units(skipped * task.estimate.program_gas.gas)
+            per_step = task.estimate.program_gas.gas
+            skipped = sum(
+                planned[segment - 1] if planned else per_step * tasks.segment_steps(task.spec, segment)
+                for segment in self.conduct.skipped(task.spec)
+            )
+            self.gas += task.estimate.gas - gas_units(skipped)
         elif event == "task_measured":
             self.gas += task.estimate.profile_gas
         else:
-            self.gas += tasks.replayed_gas(task.spec, task.estimate, [int(str(fields["segment"]))])
+            self.gas += tasks.replayed_gas(task.spec, task.estimate, [int(str(fields["segment"]))], planned)
 
     def builder(self) -> Callable[..., Worker]:
         """Return what makes the worker of a session, with its present conduct."""

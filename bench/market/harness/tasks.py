@@ -34,6 +34,7 @@ from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.gas import gas_units
 from solvent.runtime.vm.job import DataSource, Field
+from solvent.runtime.vm.plan import StepPrograms, join_programs
 from solvent.runtime.vm.program import Input, Named, Node, Program
 
 WIDTH, BATCH, SAMPLES, RATE = 32, 4, 256, 0.004
@@ -81,6 +82,26 @@ def _widen(count: int) -> tuple[Program, Program]:
     return training, replace(START, nodes=(*START.nodes, Node("fill", (0, 1), ())), state=zeros + START.state)
 
 
+def cut_training(rows: int) -> Program:
+    """Return `TRAINING` on the first ``rows`` of each batch. Fewer rows cost less gas."""
+    if rows == BATCH:
+        return TRAINING
+    nodes = (
+        Node("strided", (0, rows, WIDTH, WIDTH, 1), (1,)),
+        Node("matmul", (1, 0), (3, 3)),
+        Node("matmul", (0, 0), (4, 0)),
+        Node("mul", (), (5, 2)),
+        Node("sub", (), (0, 6)),
+    )
+    return replace(TRAINING, nodes=nodes, state=(Named("w", 7),))
+
+
+def _plan_rows(rows: Sequence[int]) -> StepPrograms:
+    """Return the plan whose steps train on so many rows, in turn."""
+    shapes = list(dict.fromkeys(rows))
+    return join_programs([_checked(cut_training(count)) for count in shapes], bytes(map(shapes.index, rows)))
+
+
 @dataclass(frozen=True)
 class TinyTask:
     """A task and everything that its submitter holds."""
@@ -89,6 +110,8 @@ class TinyTask:
     program: CheckedProgram
     init_program: CheckedProgram
     inputs: Inputs
+    steps: StepPrograms | None = None
+    """The programs of its plan, if it has one. ``program`` is then the first of them."""
 
     @property
     def data_blob(self) -> bytes:
@@ -137,6 +160,8 @@ class TaskTerms(NamedTuple):
     """Tensors in the state. With more than one, the task has the default ``program`` and uploads no weights."""
     dataset: int = 7
     """The seed of the samples."""
+    rows: tuple[int, ...] = ()
+    """The rows of the steps' batches, in turn, for a task with a plan. It then replaces ``program``."""
 
     @property
     def options(self) -> tasks.Options:
@@ -163,15 +188,16 @@ def _samples(seed: int) -> tuple[Tensors, DataSource]:
 
 
 def build_task(terms: TaskTerms, start: Tensors) -> TinyTask:
-    """Return the task of a plan. ``start`` is the state in which its base ended, or else the uploaded weights."""
+    """Return the task of these terms. ``start`` is the state in which its base ended, or else the uploaded weights."""
     training, first = _widen(terms.tensors - 1) if terms.tensors > 1 else (terms.program, START)
     init = _checked(RESUME if start else first)
     (fields, data), steps = _samples(terms.dataset), terms.segments * terms.interval
-    program, scalars = _checked(training), np.full((steps, 1), RATE, "<f4")
+    planned = _plan_rows(terms.rows) if terms.rows else None
+    program, scalars = planned.first if planned else _checked(training), np.full((steps, 1), RATE, "<f4")
     is_tolerant, table = terms.mode == tasks.TOLERANT, tensor_root(scalars.tobytes())
     spec = TaskSpec(
         salt=terms.salt.to_bytes(32, "big"),
-        program=program.root,
+        program=(planned or program).root,
         init_program=b"" if terms.base else init.root,
         base=terms.base,
         start=compute_state_root(start) if start else EMPTY_STATE_ROOT,
@@ -193,7 +219,7 @@ def build_task(terms: TaskTerms, start: Tensors) -> TinyTask:
         price_limit=terms.limit,
         training_blocks=terms.training_blocks,
     )
-    return TinyTask(spec, program, init, Inputs(fields, scalars))
+    return TinyTask(spec, program, init, Inputs(fields, scalars), planned)
 
 
 class Order(NamedTuple):
@@ -225,7 +251,7 @@ def price_successor(rules: Rules, state: State, terms: TaskTerms) -> int:
     tiny = build_task(terms._replace(mode=tasks.EXACT, base=b""), {"w": np.zeros(SHAPE, "<f4")})
     return estimate(
         tiny.spec,
-        tiny.program,
+        tiny.steps or tiny.program,
         tiny.init_program,
         rules.workers.parameters(state),
         options=tasks.Options(full_audit=terms.full_audit),
@@ -258,7 +284,7 @@ def build_order(
     plain = tasks.Submit(encode(spec), encode(tiny.program.program), init, tuple(map(tensor_root, tensors)))
     calls: list[Record] = [plain]
     has_options = options != tasks.NO_OPTIONS
-    if readers or has_options:
+    if readers or has_options or tiny.steps:
         submit_call: tasks.SubmitCounted | tasks.SubmitFor
         submit_call = counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, rules.workers.parameters(state)))
         if readers:
@@ -267,6 +293,19 @@ def build_order(
             boxes = seal_keys((key,), accounts, proxies)
             submit_call = tasks.SubmitFor(counted, "", boxes, (), public_keys((key,))[0])
         calls = [tasks.SubmitWithOptions(submit_call, options) if has_options else submit_call]
+        if tiny.steps:
+            calls = _submit_plan(submit_call, tiny.steps, options)
     if places_data(state):
         calls.append(tasks.PlaceData(tasks.compute_task_id(spec), len(data)))
     return Order(submitter, spec, tuple(calls), (data, tiny.scalars_blob, *tensors))
+
+
+def _submit_plan(
+    submission: tasks.SubmitCounted | tasks.SubmitFor, steps: StepPrograms, options: tasks.Options
+) -> list[Record]:
+    """Return the calls that store a plan's further programs, and then submit its task."""
+    assert steps.plan is not None
+    stores = [
+        tasks.StoreProgram(encode(one.program), one.distinct_nodes, options.recompute) for one in steps.programs[1:]
+    ]
+    return [*stores, tasks.SubmitWithPlan(submission, options, tasks.NO_REQUIREMENTS, steps.plan, omits_frozen=False)]

@@ -241,6 +241,16 @@ function verdictPanel(dispute) {
   );
 }
 
+/** Name the disputed program. A task with a plan has several, and the disputed step decides among them. */
+function programFacts({ program, stepProgram = program }) {
+  const link = stepProgram && ui.hash(stepProgram, { to: ui.href("program", stepProgram), copy: "program hash" });
+  if (stepProgram === program) return [["program", link]];
+  return [
+    ["plan", ui.hash(program, { copy: "plan hash" })],
+    ["program of the step", link ?? h("span", { class: "dim" }, "no step is selected yet")],
+  ];
+}
+
 const claimPanel = (dispute) =>
   ui.section(
     "Claim",
@@ -261,10 +271,7 @@ const claimPanel = (dispute) =>
         ],
         ["start state", ui.hash(dispute.claim.start, { copy: "state root" })],
         ["end state", ui.hash(dispute.claim.end, { copy: "state root" })],
-        [
-          "program",
-          ui.hash(dispute.claim.program, { to: ui.href("program", dispute.claim.program), copy: "program hash" }),
-        ],
+        ...programFacts(dispute.claim),
         ["bond", ui.amount(dispute.bond)],
         ["opened", ui.blockAndTime(dispute.opened)],
       ],

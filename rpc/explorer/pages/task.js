@@ -188,8 +188,30 @@ function modelSize({ state }) {
   return ["parameters", h("span", { title }, ui.number(count))];
 }
 
+const ORDER_SHOWN = 32;
+
+/** List the programs of a task whose batches have several shapes, and the start of their order. */
+function planTable({ programs, order }, steps) {
+  const columns = [
+    { head: "Number", num: true, cell: (row) => ui.number(row.index) },
+    { head: "Program", cell: (row) => ui.hash(row.program, { to: ui.href("program", row.program) }) },
+    { head: "Nodes", num: true, hide: true, cell: (row) => ui.number(row.nodes) },
+    { head: "Operations per step", num: true, cell: (row) => ui.number(row.operations) },
+    { head: "Steps", num: true, cell: (row) => ui.number(row.steps) },
+  ];
+  const shown = order.slice(0, ORDER_SHOWN).join(" ") + (Number(steps) > ORDER_SHOWN ? " …" : "");
+  return [
+    ui.table(
+      "Step programs",
+      columns,
+      programs.map((program, index) => ({ ...program, index })),
+    ),
+    h("p", { class: "dim" }, "The steps run them in this order: ", h("span", { class: "num" }, shown)),
+  ];
+}
+
 function programPanel(task, context) {
-  const { program, spec } = task;
+  const { program, plan, spec } = task;
   if (!program)
     return ui.section(
       "Program",
@@ -216,19 +238,21 @@ function programPanel(task, context) {
     context.draw();
   };
   return ui.section(
-    "Program",
-    h("a", { href: ui.href("program", spec.program) }, "full graph"),
+    plan ? "Programs" : "Program",
+    plan ? "one for each shape of batch" : h("a", { href: ui.href("program", spec.program) }, "full graph"),
     ui.facts(
       [
         modelSize(program),
         ["state elements", ui.number(program.parameters)],
-        ["nodes", ui.number(program.nodes)],
-        ["values", ui.number(program.values)],
+        plan ? null : ["nodes", ui.number(program.nodes)],
+        plan ? null : ["values", ui.number(program.values)],
         ["inputs", ui.number(program.inputs)],
-        [
-          isEvaluation(task) ? "evaluation" : "training",
-          ui.hash(spec.program, { to: ui.href("program", spec.program), copy: "program hash" }),
-        ],
+        plan
+          ? ["plan", ui.hash(spec.program, { copy: "plan hash" })]
+          : [
+              isEvaluation(task) ? "evaluation" : "training",
+              ui.hash(spec.program, { to: ui.href("program", spec.program), copy: "program hash" }),
+            ],
         spec.init_program === "0x"
           ? null
           : [
@@ -238,6 +262,7 @@ function programPanel(task, context) {
       ],
       "columns",
     ),
+    plan ? planTable(plan, spec.steps) : null,
     h(
       "details",
       { class: "disclosure" },

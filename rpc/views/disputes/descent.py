@@ -117,6 +117,7 @@ def detail(node: NodeView, indexes: Indexes, state: State, number: int, dispute:
         is_older = indexes.task_events_from(dispute.task) > 0
         raise UnknownBlock(str(error) + (describe_coverage(indexes) if is_older else ""), known) from None
     job = played.claim.job
+    is_program_known = played.checked.root == job.program or played.last_game.step > 0
     payments, slashes = read_money(node, indexes, number, dispute, played)
     return {
         **summarize(node, state, number, dispute),
@@ -126,6 +127,7 @@ def detail(node: NodeView, indexes: Indexes, state: State, number: int, dispute:
             "firstStep": job.first_step,
             "steps": job.steps,
             "program": hex_of(job.program),
+            "stepProgram": hex_of(played.checked.root) if is_program_known else None,
         },
         "moves": [_move(dispute, move, played) for move in played.moves],
         "levels": render_levels(played),

@@ -1,7 +1,8 @@
 """Reconstruction of pruned disputes and programs from the blocks that contained them.
 
 The node's index locates those blocks. Call arguments stay available, but the chain's records of a report or a profile
-do not, so a dispute about one of those has a summary but no moves.
+do not, so a dispute about one of those has a summary but no moves. So has one about a program that was stored by its
+own call, which the index does not locate.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.index import ProgramView
+from solvent.runtime.vm.plan import StepPlan, compute_plan_root
 from solvent.runtime.vm.tolerance import magnitude_program
 
 OPENED_BY = {
@@ -92,8 +94,8 @@ def find_verdict(ledger: Ledger, indexes: Indexes | None, number: int) -> Verdic
     return None
 
 
-def _submission(ledger: Ledger, indexes: Indexes, task: bytes) -> tasks.Submit | None:
-    """Return a task's submission."""
+def _read_arguments(ledger: Ledger, indexes: Indexes, task: bytes) -> Any:
+    """Return the arguments of the call that submitted a task; None if the index does not have it."""
     row = indexes.task(task)
     if row is None or row.position >= SEEDED_POSITION:
         return None
@@ -101,10 +103,24 @@ def _submission(ledger: Ledger, indexes: Indexes, task: bytes) -> tasks.Submit |
     call = find_cause(executed.block.body, executed.outcome.events, row.position)
     definition = registry.find_call(call.pallet, call.name)
     assert definition is not None
-    args: Any = decode(call.arguments, definition.arguments)
-    while not isinstance(args, tasks.Submit):
+    return decode(call.arguments, definition.arguments)
+
+
+def _submission(ledger: Ledger, indexes: Indexes, task: bytes) -> tasks.Submit | None:
+    """Return a task's submission."""
+    args = _read_arguments(ledger, indexes, task)
+    while args is not None and not isinstance(args, tasks.Submit):
         args = args.counted if isinstance(args, tasks.SubmitFor) else args.submission
     return args
+
+
+def find_plan(ledger: Ledger, indexes: Indexes, state: State, task: bytes, root: bytes) -> StepPlan | None:
+    """Return a task's plan, if it has one with this root."""
+    plan = tasks.PLANS.get(state, root)
+    if plan is not None or tasks.PROGRAMS.contains(state, root):
+        return plan
+    args = _read_arguments(ledger, indexes, task)
+    return args.plan if isinstance(args, tasks.SubmitWithPlan) and compute_plan_root(args.plan) == root else None
 
 
 def find_spec(ledger: Ledger, indexes: Indexes, state: State, task: bytes) -> TaskSpec | None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any
 
 from solvent.chain.ledger import Ledger
@@ -17,9 +17,9 @@ from solvent.rpc.index.rows import dispute_key, place_of
 from solvent.rpc.views import blocks
 from solvent.rpc.views.blocks import ExecutedBlock
 from solvent.rpc.views.disputes.claims import NotReplayable, read_call, read_claim
-from solvent.rpc.views.disputes.recall import find_program
+from solvent.rpc.views.disputes.recall import find_plan, find_program
 from solvent.runtime.block import extrinsic_hash
-from solvent.runtime.dispute.game import apply_move, open_game
+from solvent.runtime.dispute.game import apply_move, open_game, program_of
 from solvent.runtime.dispute.moves import Move, Party
 from solvent.runtime.dispute.records import Game, Verdict
 from solvent.runtime.pallets import disputes
@@ -45,7 +45,10 @@ class Played:
 
 @dataclass(frozen=True, slots=True)
 class Replay:
-    """A dispute from its claim to its latest move. ``ended`` is the place (block, event) of its end, if it has one."""
+    """A dispute from its claim to its latest move. ``ended`` is the place (block, event) of its end, if it has one.
+
+    ``checked`` is the program of the disputed step or, until a plan's step is selected, the first.
+    """
 
     claim: Claim
     checked: ProgramView
@@ -78,9 +81,16 @@ def _replay(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute, lat
     """Replay a dispute, with a cache. ``latest`` is the block of its latest event, so that a reorg misses it."""
     claim = read_claim(ledger, indexes, number, dispute)
     state = State(ledger.state_at(ledger.head))
-    checked = find_program(ledger, indexes, state, dispute.task, claim.job.program)
-    if checked is None:
-        raise NotReplayable(f"the program of dispute {number} was pruned")
+    plan = find_plan(ledger, indexes, state, dispute.task, claim.job.program)
+
+    @cache
+    def open_program(root: bytes) -> ProgramView:
+        program = find_program(ledger, indexes, state, dispute.task, root)
+        if program is None:
+            raise NotReplayable(f"the program of dispute {number} was pruned")
+        return program
+
+    checked = open_program(program_of(open_game(claim), plan))
     played: list[Played] = []
     ended: tuple[int, int] | None = None
     game: Game | Verdict = open_game(claim)
@@ -92,7 +102,9 @@ def _replay(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute, lat
         play, raw = read_call(executed, position, disputes.Play)
         event: Any = disputes.PALLET.decode_event(executed.outcome.events[position])
         before, mover = game, Party(event.mover)
-        game = apply_move(before, checked, play.move, mover)
+        game = apply_move(before, checked, play.move, mover, plan)
+        if not isinstance(game, Verdict):
+            checked = open_program(program_of(game, plan))
         place = (executed.number, executed.time, extrinsic_hash(raw))
         played.append(Played(play.number, mover, play.move, *place, before, game))
     if dispute.ended and ended is None:

@@ -86,7 +86,7 @@ def is_stored(facts: ProgramFacts | None, recompute: bool) -> bool:
 
 
 def weigh_storing(args: StoreProgram) -> int:
-    """Return the weight of checking and storing a program, and of its expiry, in nanoseconds."""
+    """Return the weight of checking and storing a program, in nanoseconds."""
     scheduled = [args.program] if args.recompute and not looks_deep(args.program) else []
     checking = check_weight(count_weighed_bytes(args.program), args.distinct_nodes)
     return CALLS["tasks.store_program"] + checking + weigh_schedules(scheduled)
