@@ -13,6 +13,7 @@ from solvent.bench.weights.governance import governing
 from solvent.bench.weights.groups import grouping
 from solvent.bench.weights.large_programs import SOFTMAXES, of_activations, of_loops, of_setup, submissions
 from solvent.bench.weights.lineage import lineages
+from solvent.bench.weights.plans import planning
 from solvent.bench.weights.presence import coming_and_going
 from solvent.bench.weights.profiles import profiling
 from solvent.bench.weights.proxies import proxying
@@ -135,6 +136,7 @@ def market_tasks(world: World) -> Iterator[Case]:
     world.write(lambda state: give_held(state, account(30), 10**9 * TOKEN, {}))
     small = fat.wide_program(fat.SMALL_NODES)
     world.write(lambda state: system.RUNTIME_VERSION.put(state, system.RULES_VERSION))  # for deep programs
+    world.write(system.admit_deep_programs)
     for name, unit, units, args in submissions(small):
         yield Case(name, call(account(30), args), CACHE.clear, unit=unit, units=units)
     deep, setup, loops = map(check_program, (of_activations(), of_setup(), of_loops()))
@@ -304,6 +306,7 @@ GROUPS = (
     drawing,
     proxying,
     coming_and_going,
+    planning,
 )
 """The groups of cases, in order. Each starts from the state that the previous one left."""
 

@@ -33,6 +33,7 @@ def planning(world: World) -> Iterator[Case]:
     """Yield the cases of storing a program, of submitting a plan, and of reading one in a dispute."""
     world.write(lambda state: give_held(state, SUBMITTER, 10**9 * TOKEN, {}))
     world.write(lambda state: system.RUNTIME_VERSION.put(state, system.RULES_VERSION))
+    world.write(system.admit_deep_programs)
     small = fat.wide_program(fat.SMALL_NODES)
     widest, widest_init = large_programs.of_tensors()
     for suffix, program in (

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from solvent.bench.market.harness.rules import Rules
 from solvent.runtime.pallets import governance, system
 from solvent.runtime.pallets.tasks.storage import RETENTION
+from solvent.runtime.pallets.tasks.stored_programs import UNUSED_BLOCKS
 from solvent.runtime.pallets.workers import leases
 from solvent.runtime.parameters import PARTS, PRESETS, TOKEN
 from solvent.runtime.state import State
@@ -96,6 +97,11 @@ For example, a lease lasts 1 h with up to 450 solvers, and 2 h with 900.
 
 The chain deletes a task's details, such as its audits, {retention:,} blocks after the task has ended. \
 That is {retention_time} on `mainnet`.
+
+A program that is stored for a task of [several programs](../design/disputes.md#several-step-programs) is deleted \
+after {unused:,} blocks, a day on `mainnet`, unless a task names it.
+Its deposit is `market.listing_fee`, plus {deposit_per_byte} for each MB. \
+It is refunded with the submission, or when that time is over.
 """
 COLUMNS = ("dev", "testnet", "mainnet")
 Show = Callable[[int, State], str]
@@ -265,6 +271,8 @@ def render_page() -> str:
         by_preset="\n".join(by_preset),
         shared="\n".join(shared),
         presence="\n".join(list_presence_rows(states["mainnet"])),
+        unused=UNUSED_BLOCKS,
+        deposit_per_byte=SOLV(1_000_000 * system.parameters(states["mainnet"]).fees.per_byte, states["mainnet"]),
         retention=RETENTION,
         retention_time=show_time(RETENTION, states["mainnet"]),
     )

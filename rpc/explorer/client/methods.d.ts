@@ -307,8 +307,9 @@ export interface MethodTypes {
   "system_workers": { params: []; result: Array<OwnWorker> };
   /**
    * Return the itemized cost of a task at its price limit, and the verifiers that could be drawn now to audit it.
-   * `tasks.submit` would put this cost in escrow. `spec`, `program` and `initProgram` are encoded. `options` is the
-   * encoded `Options` of `tasks.submit_with_options`. `allowlist` has the accounts that may read a private task.
+   * `tasks.submit` would put this cost in escrow. `spec`, `program` and `initProgram` are encoded. For several step
+   * programs, `program` is a `PackedPlan`. `options` is the encoded `Options` of `tasks.submit_with_options`.
+   * `allowlist` has the accounts that may read a private task.
    */
   "tasks_estimate": { params: [spec: string, program: string, initProgram: string, options?: string | null, submitter?: string | null, allowlist?: Array<string> | null] | { spec: string; program: string; initProgram: string; options?: string | null; submitter?: string | null; allowlist?: Array<string> | null }; result: Estimate };
   /**
@@ -606,10 +607,17 @@ export interface CallTypes {
    */
   "tasks.name": { task: Bytes; name: string };
   /**
+   * Store a program for a plan that is submitted within a day. A deposit is held until then.
+   * - `program`: The encoded program of one training step.
+   * - `distinct_nodes`: The most distinct nodes that it has.
+   * - `recompute`: Whether the task will have the option `recompute`, which needs the program's schedule.
+   */
+  "tasks.store_program": { program: Bytes; distinct_nodes: Integer; recompute: boolean };
+  /**
    * Submit a task: the canonical bytes of its `TaskSpec`, its training program, and its init program, if any. `start`
    * has the roots of its start state's tensors, sorted by name.
    * - `spec`: The encoded `TaskSpec`.
-   * - `program`: The encoded program of one training step.
+   * - `program`: The encoded program of one training step; with a plan, its first program.
    * - `init_program`: The encoded program of the initialisation; empty if the spec names none.
    * - `start`: The roots of the start state's tensors, in the order of their names.
    */
@@ -702,6 +710,16 @@ export interface CallTypes {
    * - `requirements`: What it requires of the task's workers.
    */
   "tasks.submit_with_frozen": { submission: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer; recompute: boolean; deterred: Integer; base_url: string }; requirements: { pool_stake: Integer; slashable: boolean } };
+  /**
+   * Submit an exact task of several step programs. Its spec names the plan, and its submission has the first program.
+   * The others must be stored (`StoreProgram`). Its workers need runtime version 8.
+   * - `submission`: The public or private task.
+   * - `options`: What the submitter asks for besides the spec.
+   * - `requirements`: What it requires of the task's workers.
+   * - `plan`: The programs' roots, and which of them each step runs.
+   * - `omits_frozen`: Whether its demands cover only the tensors that training changes, as with `SubmitWithFrozen`.
+   */
+  "tasks.submit_with_plan": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer; recompute: boolean; deterred: Integer; base_url: string }; requirements: { pool_stake: Integer; slashable: boolean }; plan: { programs: Array<Bytes>; order: Bytes }; omits_frozen: boolean };
   /**
    * Prove that tensors of a task's start state come from the final state of another task.
    * - `task`: The task's id.
@@ -1140,8 +1158,12 @@ export interface ChangeSet { block: string; changes: Array<Array<string | null>>
 /** A chunk that a holder must post by clock height `deadline`, or lose its seat's stake. */
 export interface ChunkChallenge { holder: string; challenger: string; blob: number; chunk: string; bond: string; deadline: string }
 
-/** The disputed claim: `steps` steps of `program` lead from state `start` to state `end`. */
-export interface Claim { start: string; end: string; firstStep: number; steps: number; program: string }
+/**
+ * The disputed claim: `steps` steps of `program` lead from state `start` to state `end`. `program` may be the hash of
+ * a task's `plan`. `stepProgram` is the program that the disputed step runs; with a plan, it is null until the
+ * challenger has selected that step.
+ */
+export interface Claim { start: string; end: string; firstStep: number; steps: number; program: string; stepProgram: string | null }
 
 /** The time that each party has left for its moves, as a number of blocks on the chain's clock. */
 export interface Clocks { defender: string; challenger: string }
@@ -1258,7 +1280,8 @@ export interface ErrorDocs { name: string; docs: string }
  * A task's fees, stakes and deadlines at its price limit. Amounts are in units, and gas in thousands of scalar
  * operations.
  * - `program_gas`: The training program's cost, in two fields. Here `gas` counts the single scalar operations of one
- *   step, not thousands. `hash` is the root of a Merkle tree over the program's nodes and their costs.
+ *   step, not thousands. `hash` is the root of a Merkle tree over the program's nodes and their costs. With a plan,
+ *   `hash` is the plan's root, and `gas` is that of the most expensive segment divided by the checkpoint interval.
  * - `init_gas`: The same two fields for the init program, which builds the first checkpoint. Its `gas` is 0 if there
  *   is no such program.
  * - `noise_operations`: The scalar operations of the perturbed replays of one audited step; 0 in exact mode.
@@ -1667,6 +1690,18 @@ export interface Placement { placement: string; task: string | null; segment: nu
  */
 export interface PlacementDetail { placement: string; task: string | null; segment: number | null; isModel: boolean; status: string; opened: Moment; payer: string; blobs: number; size: string; room: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; indexedFrom: string; contents: Array<Blob>; challenges: Array<ChunkChallenge>; events: Array<Event> }
 
+/**
+ * The programs of a task whose batches have several shapes. `order` has the index of the program that each of the
+ * task's first steps runs, for up to 256 steps. The whole order repeats after `period` steps.
+ */
+export interface Plan { programs: Array<PlannedProgram>; order: Array<number>; period: number }
+
+/**
+ * One program of a plan. `operations` are the scalar operations of a step, and `steps` counts the task's steps that
+ * run it.
+ */
+export interface PlannedProgram { program: string; nodes: number; operations: string; steps: number }
+
 /** A point of the loss curve. */
 export interface Point { attempt: number; step: number; loss: number | string; block: string; time: number | null }
 
@@ -1942,20 +1977,22 @@ export interface TaskCounts { total: number; profiling: number; pooled: number; 
  * runtime version 8, or is pruned. - `passedOver` are workers that were absent or lacked the data. They are drawn
  * again if nobody else qualifies. - `reviewers` are accounts that may not become the task's solver, because they were
  * drawn to check the task, or won a dispute about it. An example is the verifier of an earlier solver's proof. -
- * `rules` is the runtime version that the task's workers must support. - `readers` is set if the task is private. Its
- * workers are drawn from that allowlist. - `losses` is the blob with the loss of every step, once the solver has
- * attached it. Each loss is a little-endian f32, and an unknown one has all bits set. - `silences` is the result of
- * `tasks_silences`. Once the clock has advanced by 300,000 since settlement, the chain prunes the `program`,
- * `profile`, `requirements` and `proof`, which become null. A node with an index still returns the `payments`.
+ * `rules` is the runtime version that the task's workers must support. - `plan` is set if the task has several step
+ * programs. The spec's `program` is then the plan's hash, and `program` describes the first of them. - `readers` is
+ * set if the task is private. Its workers are drawn from that allowlist. - `losses` is the blob with the loss of every
+ * step, once the solver has attached it. Each loss is a little-endian f32, and an unknown one has all bits set. -
+ * `silences` is the result of `tasks_silences`. Once the clock has advanced by 300,000 since settlement, the chain
+ * prunes the `program`, `plan`, `profile`, `requirements` and `proof`, which become null. A node with an index still
+ * returns the `payments`.
  * - `status`: profiling, pooled, assigned, training, proved, auditing, disputed, settled, failed, cancelled, expired;
  *   later releases may add values
  */
-export interface TaskDetail { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; indexedFrom: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; model: Model | null; price: string; excluded: Array<string>; passedOver: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; evaluatedBy: Array<string>; disputes: Array<DisputeSummary>; silences: Array<Silence> }
+export interface TaskDetail { task: string; name: string | null; kind: "training" | "evaluation"; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; cost: string | null; fees: string | null; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; indexedFrom: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; requirements: Requirements | null; pool: DrawnPool | null; shortage: Shortage | null; model: Model | null; price: string; excluded: Array<string>; passedOver: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; plan: Plan | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; evaluatedBy: Array<string>; disputes: Array<DisputeSummary>; silences: Array<Silence> }
 
 /**
  * The description of one training task. The hash of its canonical bytes is the task's id.
  * - `salt`: Any 32 bytes, which give otherwise equal tasks different ids.
- * - `program`: The root of the program of one training step.
+ * - `program`: The root of the program of one training step, or of a plan of several (`solvent.runtime.vm.plan`).
  * - `init_program`: The root of the program that turns `start` into the first checkpoint; empty if `start` is that
  *   checkpoint.
  * - `base`: The id of the settled task that this one continues; empty for none.
