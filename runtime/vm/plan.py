@@ -43,7 +43,7 @@ class PackedPlan(Record):
     """The plan's order."""
 
 
-_PACKED_PREFIX = encode(PackedPlan((), b"")).removesuffix(encode(()) + encode(b""))
+_PACKED_PREFIX = encode(PackedPlan(programs=(), order=b"")).removesuffix(encode(()) + encode(b""))
 
 
 def is_plan(data: bytes) -> bool:
@@ -54,7 +54,7 @@ def is_plan(data: bytes) -> bool:
 def unpack_steps(data: bytes) -> PackedPlan:
     """Return the programs and the order in an encoded program or `PackedPlan`, unchecked. Raises `ProgramError`."""
     if not is_plan(data):
-        return PackedPlan((data,), b"\0")
+        return PackedPlan(programs=(data,), order=b"\0")
     try:
         packed: PackedPlan = decode(data, PackedPlan, max_bytes=MAX_PACKED_BYTES)
     except CodecError as error:
@@ -136,7 +136,7 @@ class StepPrograms:
         """The plan; None if there is only one program."""
         if len(self.programs) == 1:
             return None
-        return StepPlan(tuple(program.root for program in self.programs), self.order)
+        return StepPlan(programs=tuple(program.root for program in self.programs), order=self.order)
 
     @cached_property
     def root(self) -> bytes:
@@ -162,7 +162,7 @@ class StepPrograms:
 
 def join_programs(programs: Sequence[CheckedProgram], order: bytes) -> StepPrograms:
     """Return the step programs of a plan. Raises `ProgramError` unless it is well formed, and they share one state."""
-    validate_plan(StepPlan(tuple(program.root for program in programs), order))
+    validate_plan(StepPlan(programs=tuple(program.root for program in programs), order=order))
     require_one_interface([describe_interface(program) for program in programs])
     return StepPrograms(tuple(programs), order)
 
