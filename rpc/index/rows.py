@@ -12,8 +12,8 @@ of a task, ``C`` open ones of a challenger; ``n`` demands for states, ``N`` the 
 placements of blobs, ``H`` what is known of one, ``h`` its events, ``r`` receipts of a holder; ``w`` what a worker
 earned and lost, ``W`` the sums, ``R`` by role, ``y`` by day, with fees, from the day ``Y`` on;
 ``f`` what is held of an account by reason; ``I`` what the treasury received and paid, ``i`` after the blocks that
-changed it; ``c`` counters; ``E`` the fees that a task's submitter paid; ``z`` the progress of
-`solvent.rpc.index.seeding`.
+changed it; ``c`` counters; ``E`` the fees that a task's submitter paid, ``F`` those for a program that
+awaits its task; ``z`` the progress of `solvent.rpc.index.seeding`.
 """
 
 from __future__ import annotations
@@ -27,13 +27,14 @@ from solvent.rpc.causes import find_cause, unwrap
 from solvent.rpc.index.daily_earnings import FIRST, NOTHING, Takings, takings_key
 from solvent.rpc.index.earnings import DUTIES, EARNED_AS, FEE_ROLES, LOOKBACK, Earning, find_earnings
 from solvent.rpc.index.income import EMPTY, Purse, count, count_as_fee
-from solvent.rpc.index.task_fees import Fee, fees_key, find_fees
+from solvent.rpc.index.task_fees import Fee, fees_key, find_fees, find_refunds, storing_key
 from solvent.runtime import registry
 from solvent.runtime.block import Block, Call, Extrinsic, decode_extrinsic, extrinsic_hash
 from solvent.runtime.codec import U32, U63, Hash, Record, decode, encode, replace
 from solvent.runtime.pallet import EventRecord
 from solvent.runtime.pallets import balances, timestamp, transaction_payment
 from solvent.runtime.pallets.tasks import TaskStatus
+from solvent.runtime.pallets.tasks.stored_programs import DEPOSIT_PREFIX
 
 STATUS_AFTER = {
     "ProfileSought": TaskStatus.PROFILING,
@@ -286,6 +287,8 @@ class _Builder(RowWriter):
             earlier.append(record)
         for fee in find_fees(block.body, outcome, earlier):
             self._add_task_fee(fee)
+        for refund, task in find_refunds(outcome, earlier):
+            self._move_storing_fee(refund.account, refund.reason, task)
         if purse != before:
             self._rows[b"I"] = self._rows[purse_key(self._height)] = encode(purse)
         self._count("events", len(outcome.events))
@@ -346,13 +349,25 @@ class _Builder(RowWriter):
                 self._put_task(record.task, before, replace(before, status=status, attempt=attempt))
 
     def _add_task_fee(self, fee: Fee) -> None:
-        """Add a fee to its task's sum, if the submitter paid it."""
+        """Add a fee to its task's sum, if the submitter paid it. That for storing a program waits for its task."""
+        if fee.subject.startswith(DEPOSIT_PREFIX):
+            self._rows[storing_key(fee.account, fee.subject)] = encode(fee.amount)
+            return
         placement = self._read(b"H" + fee.subject)
         task = fee.subject if placement is None else decode(placement, PlacementRow).task
         row = self._task(task)
         total = self._read(fees_key(task))
         if row is not None and row.submitter == fee.account and total is not None:
             self._rows[fees_key(task)] = encode(decode(total, int) + fee.amount)
+
+    def _move_storing_fee(self, account: bytes, reason: bytes, task: bytes) -> None:
+        """Add the fee for storing a program to the task that took it, or drop it if the deposit has expired."""
+        paid = self._read(storing_key(account, reason))
+        if paid is None:  # it was stored before the index began
+            return
+        self._rows[storing_key(account, reason)] = None
+        if task:
+            self._add_task_fee(Fee(account, task, decode(paid, int)))
 
     def _put_placement(self, position: int, record: Any, call: Call) -> None:
         """Note what a placement is: the call that opened it names the task and, for a state, the segment."""

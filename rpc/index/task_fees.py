@@ -14,11 +14,15 @@ from solvent.runtime.block import Call, Extrinsic, decode_extrinsic
 from solvent.runtime.codec import Record, decode
 from solvent.runtime.errors import CodecError
 from solvent.runtime.pallets import balances, transaction_payment
-from solvent.runtime.pallets.tasks.storage import Continued
+from solvent.runtime.pallets.tasks.storage import Continued, Submitted
+from solvent.runtime.pallets.tasks.stored_programs import DEPOSIT_PREFIX
 
 
 class Fee(NamedTuple):
-    """``amount`` units that an account, or its proxy, paid for a ``subject``: a task or a placement."""
+    """``amount`` units that an account, or its proxy, paid for a ``subject``: a task or a placement.
+
+    The subject of storing a plan's program is the reason of its deposit, since no task names it yet.
+    """
 
     account: bytes
     subject: bytes
@@ -28,6 +32,23 @@ class Fee(NamedTuple):
 def fees_key(task: bytes) -> bytes:
     """Return the key of a task's sum. A task has none if an earlier release indexed its submission."""
     return b"E" + task
+
+
+def storing_key(account: bytes, reason: bytes) -> bytes:
+    """Return the key of what an account has paid to store a program, while its deposit is held under that reason."""
+    return b"F" + account + reason
+
+
+def find_refunds(outcome: Outcome, records: Sequence[Record]) -> Iterator[tuple[balances.Released, bytes]]:
+    """Return the refunds of programs' deposits in a block, each with the task that took the program; empty if none."""
+    refunds: list[tuple[int, balances.Released]] = []
+    for event, record in zip(outcome.events, records, strict=True):
+        if isinstance(record, balances.Released) and record.reason.startswith(DEPOSIT_PREFIX):
+            refunds.append((event.extrinsic, record))
+        elif isinstance(record, Submitted):
+            yield from ((refund, record.task if cause == event.extrinsic else b"") for cause, refund in refunds)
+            refunds = []
+    yield from ((refund, b"") for _, refund in refunds)
 
 
 def find_fees(body: Sequence[bytes], outcome: Outcome, records: Sequence[Record]) -> Iterator[Fee]:
@@ -68,5 +89,7 @@ def _subjects_of_call(call: Call) -> list[bytes]:
 
 
 def _subjects_of(record: Record) -> list[bytes]:
+    if isinstance(record, balances.Held) and record.reason.startswith(DEPOSIT_PREFIX):
+        return [record.reason]
     subject = getattr(record, "task", None) or getattr(record, "placement", None)
     return [subject] if isinstance(subject, bytes) else []

@@ -16,6 +16,7 @@ Read in this order:
 
 The rest can be read on its own:
 
+- `plan` lets the steps of one task run several programs.
 - `philox` and `shuffle` fix random numbers and the order of samples.
 - `schedule`, `blocks` and `step_setup` decide which values a worker keeps, and which it recomputes.
 - `tolerance` and `noise` judge tolerant tasks, by distance instead of equality.

@@ -108,7 +108,8 @@ def bound_schedule(program: CheckedProgram) -> ScheduleFacts:
 
 def _cap_schedule(program: CheckedProgram, arena: int, launches: int) -> ScheduleFacts:
     """Return the costs of a schedule, cut off at 63 bits."""
-    return ScheduleFacts(*(min(cost, MAX_GAS) for cost in (recomputation_time(program), arena, launches)))
+    recomputation = min(recomputation_time(program), MAX_GAS)
+    return ScheduleFacts(recomputation=recomputation, arena=min(arena, MAX_GAS), launches=min(launches, MAX_GAS))
 
 
 def compute_facts(

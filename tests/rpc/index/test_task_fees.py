@@ -14,6 +14,7 @@ from tests.rpc.market_chains import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import HOLDERS, SUBMITTER, Market
 from tests.scenarios.tiny import tiny_task
+from tests.scenarios.tiny_plan import tiny_plan
 from tests.support.chain import account, build_call
 
 
@@ -44,6 +45,20 @@ def test_the_fees_of_a_settled_task_include_its_storage(tmp_path: Path) -> None:
     (released,) = ask(view, "explorer_events", "blobs.PlacementReleased")["result"]["items"]
     assert int(shown["fees"]) > int(released["fields"]["paid"]) > 0
     assert int(shown["cost"]) + int(shown["fees"]) == before - total_balance(chain)
+    view.indexes.close()
+
+
+def test_the_fees_of_a_plan_include_those_for_storing_its_programs(tmp_path: Path) -> None:
+    chain = LedgerChain(rules=newest_version())
+    before = total_balance(chain)
+    *stores, submission = tiny_plan().list_calls()
+    assert all(chain.submit("//Solver1", call).ok for call in stores)
+    assert all(chain.submit(SUBMITTER, call).ok for call in (*stores, submission))
+
+    view = View(chain, tmp_path)
+    (shown,) = show_tasks(view)
+    assert int(shown["fees"]) == before - total_balance(chain)
+    assert len(list(view.indexes.rows(b"F"))) == len(stores), "those of the other account"
     view.indexes.close()
 
 
