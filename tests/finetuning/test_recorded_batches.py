@@ -92,8 +92,8 @@ def test_chats_are_packed(tmp_path, build, counts_tokens):
 def test_rows_are_longer_for_int8_whose_steps_each_quantize_the_weights():
     model, updates = LlamaForCausalLM(LlamaConfig(**SIZES | {"hidden_size": 256})), record(group(chats, 15, 1)).updates
     assert (
-        find_cheapest_packing(updates, model, True, int8=True).length
-        > find_cheapest_packing(updates, model, True).length
+        find_cheapest_packing(updates, model, True, int8=True).lengths[-1]
+        > find_cheapest_packing(updates, model, True).lengths[-1]
     )
 
 

@@ -16,7 +16,6 @@ from torch import nn
 
 from solvent.ml.capture.batches.arrangement import (
     DROP_LAST,
-    PACKING,
     PADDING,
     Arrangement,
     Fields,
@@ -26,14 +25,8 @@ from solvent.ml.capture.batches.arrangement import (
     count_rows,
     store,
 )
-from solvent.ml.capture.batches.packing import (
-    MASK,
-    TOKENS,
-    build_cost,
-    choose_packing,
-    find_cheapest_packing,
-    list_spans,
-)
+from solvent.ml.capture.batches.packed_steps import pack
+from solvent.ml.capture.batches.packing import MASK, TOKENS, build_cost, find_cheapest_packing
 from solvent.ml.capture.batches.padding import find_shapes
 from solvent.ml.capture.batches.padding_effects import PaddingEffects
 from solvent.ml.capture.batches.padding_plan import PaddingPlan, list_steps, plan_padding
@@ -97,15 +90,14 @@ def arrange(
     shapes = find_shapes([*batches, *held_out])
     # An update of several weighted steps cannot be compiled if the optimizer has hooks.
     may_weigh = not optimizer._optimizer_step_pre_hooks and not optimizer._optimizer_step_post_hooks
-    may_pack = (
-        may_pack and may_weigh and find_cheapest_packing(recording.updates, model, is_sum=True, int8=int8) is not None
-    )
+    max_lengths = get_program_limit().max_lengths
+    may_pack = may_pack and may_weigh and bool(find_cheapest_packing(recording.updates, model, True, int8, max_lengths))
     has_one_shape = not shapes and len(set(map(count_rows, batches))) == 1
     needs_probe = may_pack or not has_one_shape
     checking = probing(recording, model, loss, optimizer) if needs_probe else nullcontext()
     with stage("arranging the batches"), checking as probe:
         generic = probe.with_generic_weights() if probe else None
-        packed = _pack(recording, generic, held_out, int8) if may_pack and generic else None
+        packed = pack(recording, generic, held_out, int8, max_lengths) if may_pack and generic else None
         arranged = packed or pad(recording, shapes, generic, may_weigh)
         return _note_outliers(replace(arranged, loss=loss), model)
 
@@ -113,7 +105,7 @@ def arrange(
 def _note_outliers(arranged: Arrangement, model: nn.Module) -> Arrangement:
     """Add a note if a few long sequences make all steps cost much more than the recorded batches would."""
     tokens = arranged.data.fields.get(TOKENS)
-    if tokens is None or tokens.ndim != 2 or arranged.is_whole:
+    if tokens is None or tokens.ndim != 2 or arranged.is_whole or arranged.length_count > 1:
         return arranged
     cost = build_cost(model)
     shapes = [batch.fields[TOKENS].shape for batch in arranged.recording.batches]
@@ -160,36 +152,6 @@ def _find_uneven_field(batches: Sequence[Fields]) -> str | None:
         if len(sizes) > 1 and not is_multiple:
             return name
     return None
-
-
-def _pack(recording: Recording, probe: Probe, held_out: Sequence[Fields], int8: bool) -> Arrangement | None:
-    """Pack the sequences of each update; None if that would change the training."""
-    probe = replace(probe, passed=[])  # the caller's must not keep the trial of a packing that fails later
-    chosen = choose_packing(recording.updates, probe, int8)
-    if chosen is None:
-        return None
-    longest_held_out = max((span.length for fields in held_out for span in list_spans(fields)), default=0)
-    packing = replace(chosen, length=max(chosen.length, longest_held_out))
-    steps = [packing.apply(update) for update in recording.updates]
-    trials = build_trials(probe, steps, dict.fromkeys(range(len(steps)), frozenset({PACKING})))
-    if not all(finding.agrees for finding in _run_trials(probe, trials).values()):
-        return None
-    arranged = store(recording, steps)
-    tokens = sum(span.length for batch in recording.batches for span in list_spans(batch.fields))
-
-    def as_samples(fields: Fields) -> Fields:
-        rows = [packing.join(fields, [span]) for span in list_spans(fields)]
-        # The empty row gives the fields their shapes even if the batch has no labelled sequence.
-        samples = {}
-        for name, empty in packing.join(fields, []).items():
-            arrays = [row[name] for row in rows]
-            samples[name] = np.concatenate([empty[:0], *arrays])
-        return samples
-
-    padding = 1 - tokens / (len(arranged.steps) * packing.length)
-    return replace(
-        arranged, is_packed=True, as_samples=as_samples, padding=padding, trials=(*trials.values(), *probe.passed)
-    )
 
 
 def _run_trials(probe: Probe, trials: Mapping[int, Trial]) -> dict[int, Finding]:

@@ -1,26 +1,32 @@
-"""Packing for causal language models: the sequences of an update, without padding, in a few rows of one length.
+"""Packing for causal language models: the sequences of an update, without padding, in a few rows.
 
 Each row is a step. ``position_ids`` start again with each sequence, from which models of Hugging Face mask attention
-between them. A row is as long as the longest sequence or little more, so attention does not grow with the batch size.
+between them. The longest row is as long as the longest sequence or little more, so attention does not grow with the
+batch size. `row_lengths` adds shorter rows where that pays.
 """
 
 from __future__ import annotations
 
+import math
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cache
+from itertools import chain
 from typing import Any
 
 import numpy as np
 from torch import Tensor, nn
 
-from solvent.ml.capture.batches.arrangement import PACKING, Fields, Step, Trial, count_elements, take_rows
+from solvent.ml.capture.batches.arrangement import PACKING, Fields, Trial, count_elements, take_rows
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, add_outcomes, agree
+from solvent.ml.capture.batches.row_lengths import RowGas, choose_lengths, fit_rows
 from solvent.ml.capture.user_step.objective import IGNORED
 from solvent.ml.patching import assigning_by_setattr
 from solvent.ml.samples.recording import MicroBatch, Update
 from solvent.ml.samples.sample_fields import Array
+from solvent.runtime.vm.gas import GAS_UNIT
 from solvent.runtime.vm.operators_int8 import PRODUCT_GAS, QUANTIZE_GAS
 
 TOKENS = "input_ids"
@@ -28,15 +34,21 @@ LABELS = "labels"
 MASK = "attention_mask"
 POSITIONS = "position_ids"
 STRETCHES = (1, 1.125, 1.25, 1.5, 2, 3, 4)
-"""The lengths of a row that are tried, as multiples of the longest sequence."""
+"""The lengths of the longest row that are tried, as multiples of the longest sequence."""
 ESTIMATED = 200
-"""About how many updates are packed to choose the length."""
+"""About how many updates are packed to choose that length."""
 STEP_TOKENS = 8
 """What a step costs in addition to its tokens, in tokens: mostly the optimizer."""
 INT8_STEP_TOKENS = STEP_TOKENS + QUANTIZE_GAS * PRODUCT_GAS[1] // PRODUCT_GAS[0]
 """`STEP_TOKENS` with int8 matmuls, where each step also pays for quantizing the weights."""
 WORTHWHILE = 0.9
 """The largest cost of packed rows, relative to padded batches, at which they are used."""
+LAYER_GAS = 10**7
+"""What a further program costs for each layer, as the gas of equal work. That is mostly compiling: fees are less."""
+COMMON_LAYERS = 2
+"""What it costs besides its layers, in layers."""
+CHECKED_STEPS = 4
+"""How many of its steps the checks against PyTorch cost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,69 +68,68 @@ class Span:
 
 @dataclass(frozen=True)
 class Packing:
-    """Rows of ``length`` tokens. The loss is a sum over tokens (``is_sum``), or else each micro-batch's mean."""
+    """Rows of some ascending ``lengths``. The loss is a sum over tokens (``is_sum``), or each micro-batch's mean."""
 
-    length: int
+    lengths: tuple[int, ...]
     is_sum: bool
+    gas: RowGas
 
-    def apply(self, update: Update) -> list[Step]:
-        """Return the steps of an update."""
-        steps: list[Step] = []
-        for first, spans in self._group(update):
+    def list_rows(self, update: Update) -> list[PackedRow]:
+        """Return the rows of an update, which are its steps."""
+        rows = []
+        for first, spans in _group(update, self.is_sum):
             labels = _count_labels(spans)
-            for row in _fit(spans, self.length):
+            for length, indices in fit_rows([span.length for span in spans], self.lengths, self.gas):
+                own = [spans[index] for index in indices]
                 weight = first.weight
                 if labels and not self.is_sum:
-                    weight *= _count_labels(row) / labels
-                steps.append((weight, partial(self.join, first.fields, row)))
-        return steps
+                    weight *= _count_labels(own) / labels
+                rows.append(PackedRow(first.fields, own, length, weight))
+        return rows
 
-    def _group(self, update: Update) -> list[tuple[MicroBatch, list[Span]]]:
-        """Group the sequences whose tokens have the same weight, each group with its first micro-batch."""
-        groups: dict[Any, tuple[MicroBatch, list[Span]]] = {}
-        for index, batch in enumerate(update.batches):
-            scalars = (array.item() for array in batch.fields.values() if not array.ndim)
-            key = (batch.weight, *scalars) if self.is_sum else index
-            _, spans = groups.setdefault(key, (batch, []))
-            spans.extend(list_spans(batch.fields))
-        return list(groups.values())
 
-    def join(self, like: Fields, spans: Sequence[Span]) -> Fields:
-        """Put sequences into one row. What remains of it is another sequence, without labels."""
-        row = dict(like)
-        for name, array in like.items():
+@dataclass(frozen=True, slots=True)
+class PackedRow:
+    """Sequences in a row of ``length`` tokens, with the fields of the batch ``like``, and the weight of its loss."""
+
+    like: Fields
+    spans: Sequence[Span]
+    length: int
+    weight: float = 1.0
+
+    def join(self) -> Fields:
+        """Return the row as a batch. What remains of it is another sequence, without labels."""
+        row = dict(self.like)
+        for name, array in self.like.items():
             if array.ndim:  # a scalar field belongs to the whole batch
                 row[name] = np.zeros((1, self.length), array.dtype)
         row.pop(MASK, None)
         row[LABELS][:] = IGNORED
         end = 0
-        for span in spans:
+        for span in self.spans:
             for name, array in row.items():
                 if array.ndim:
                     array[0, end : end + span.length] = span.read(name)
             row[LABELS][0, end] = IGNORED  # or the sequence before it would predict it
             end += span.length
-        lengths = [*(span.length for span in spans), self.length - end]
+        lengths = [*(span.length for span in self.spans), self.length - end]
         positions = np.concatenate([np.arange(length) for length in lengths])
         return row | {POSITIONS: positions[None]}
 
 
+def _group(update: Update, is_sum: bool) -> list[tuple[MicroBatch, list[Span]]]:
+    """Group the sequences whose tokens have the same weight, each group with its first micro-batch."""
+    groups: dict[Any, tuple[MicroBatch, list[Span]]] = {}
+    for index, batch in enumerate(update.batches):
+        scalars = (array.item() for array in batch.fields.values() if not array.ndim)
+        key = (batch.weight, *scalars) if is_sum else index
+        _, spans = groups.setdefault(key, (batch, []))
+        spans.extend(list_spans(batch.fields))
+    return list(groups.values())
+
+
 def _count_labels(spans: Sequence[Span]) -> int:
     return sum(span.labels for span in spans)
-
-
-def _fit(spans: Sequence[Span], length: int) -> list[list[Span]]:
-    """Distribute sequences over at least one row, by first fit in order of decreasing length."""
-    rows: list[list[Span]] = [[]]
-    free = [length]
-    for span in sorted(spans, key=lambda span: -span.length):
-        index = next((index for index, space in enumerate(free) if space >= span.length), len(rows))
-        if index == len(rows):
-            rows.append([])
-            free.append(length)
-        rows[index].append(span)
-        free[index] -= span.length
-    return rows
 
 
 def list_spans(fields: Fields) -> Iterator[Span]:
@@ -167,34 +178,54 @@ def build_cost(model: nn.Module, int8: bool = False) -> Callable[[int, int], flo
     return lambda rows, length: overhead + rows * length * (1 + length / break_even)
 
 
+def _build_gas(model: nn.Module, int8: bool) -> tuple[RowGas, RowGas]:
+    """Return estimates of the gas of a packed row's step, and of what a further program of its length costs once."""
+    cost = build_cost(model, int8)
+    # Each weight takes part in two matmuls, and a trained one in a third.
+    token_operations = sum(parameter.numel() * (2 + parameter.requires_grad) for parameter in model.parameters())
+    layers = getattr(_find_config(model), "num_hidden_layers", 1) + COMMON_LAYERS
+
+    @cache
+    def gas(length: int) -> int:
+        return int(cost(1, length) * token_operations) // GAS_UNIT
+
+    return gas, lambda length: layers * LAYER_GAS + CHECKED_STEPS * gas(length)
+
+
 def find_cheapest_packing(
-    updates: Sequence[Update], model: nn.Module, is_sum: bool, int8: bool = False
+    updates: Sequence[Update], model: nn.Module, is_sum: bool, int8: bool = False, max_lengths: int = 1
 ) -> Packing | None:
     """Return the cheapest packing, if the batches are a causal language model's and it costs less than padding."""
     batches = [batch.fields for update in updates for batch in update.batches]
     is_causal = any(getattr(layer, "is_causal", None) is True for layer in model.modules())
     if not is_causal or not all(map(_is_packable, batches)):
         return None
-    longest = max((span.length for fields in batches for span in list_spans(fields)), default=0)
+    sizes_by_update = [[[span.length for span in spans] for _, spans in _group(update, is_sum)] for update in updates]
+    groups = list(chain.from_iterable(sizes_by_update))
+    longest = max(chain.from_iterable(groups), default=0)
+    if not longest:
+        return None
     cost = build_cost(model, int8)
+    gas, program_gas = _build_gas(model, int8)
+    sample = slice(None, None, len(updates) // ESTIMATED + 1)
+    sampled = list(chain.from_iterable(sizes_by_update[sample]))
+
+    def estimate(lengths: Sequence[int]) -> float:
+        counts = Counter(row.length for sizes in sampled for row in fit_rows(sizes, lengths, gas))
+        return math.fsum(steps * cost(1, length) for length, steps in counts.items())
+
     max_positions = getattr(_find_config(model), "max_position_embeddings", None) or longest
     max_length = max(longest, max_positions)
-    sampled = updates[:: len(updates) // ESTIMATED + 1]
-    costs = {}
-    for stretch in STRETCHES:
-        packing = Packing(min(max_length, int(longest * stretch)), is_sum)
-        steps = sum(len(packing.apply(update)) for update in sampled)
-        costs[packing] = steps * cost(1, packing.length)
-    best = min(costs, key=costs.__getitem__)
+    stretched = (min(max_length, int(longest * stretch)) for stretch in STRETCHES)
+    best = min(stretched, key=lambda length: estimate([length]))
+    lengths = choose_lengths(groups, best, gas, program_gas, max_lengths)
 
     rows, length = np.max([fields[TOKENS].shape for fields in batches], axis=0)
-    padded_cost = sum(len(update.batches) for update in sampled) * cost(rows, length)
-    if longest and costs[best] < WORTHWHILE * padded_cost:
-        return best
-    return None
+    padded_cost = sum(len(update.batches) for update in updates[sample]) * cost(rows, length)
+    return Packing(lengths, is_sum, gas) if estimate(lengths) < WORTHWHILE * padded_cost else None
 
 
-def choose_packing(updates: Sequence[Update], probe: Probe, int8: bool = False) -> Packing | None:
+def choose_packing(updates: Sequence[Update], probe: Probe, int8: bool = False, max_lengths: int = 1) -> Packing | None:
     """Return the packing that leaves loss and gradients unchanged, if any. Call `find_cheapest_packing` first."""
     batches = [batch.fields for update in updates for batch in update.batches]
     labelled = (fields for fields in batches if (fields[LABELS][:, 1:] != IGNORED).any())
@@ -205,7 +236,7 @@ def choose_packing(updates: Sequence[Update], probe: Probe, int8: bool = False) 
     # Compare the two batches, run one by one, with all their sequences in one row.
     groups = [list(list_spans(fields)) for fields in probed]
     spans = [span for group in groups for span in group]
-    row = Packing(sum(span.length for span in spans) + 1, is_sum=True).join(probed[0], spans)
+    row = PackedRow(probed[0], spans, sum(span.length for span in spans) + 1).join()
     packed_probe = replace(probe, loss=without_cache(probe.loss))
     packed = packed_probe.measure(row)
     if packed is None or len(probed) < 2:
@@ -218,7 +249,7 @@ def choose_packing(updates: Sequence[Update], probe: Probe, int8: bool = False) 
         total = add_outcomes(zip(weights, unpacked, strict=True))
         if agree(packed_probe.without_noisy_points([(1, row)], packed, total), [(1, total)]):
             probe.passed.append(Trial(frozenset({PACKING}), list(zip(weights, probed, strict=True)), [(1, row)]))
-            return find_cheapest_packing(updates, probe.model, is_sum, int8)
+            return find_cheapest_packing(updates, probe.model, is_sum, int8, max_lengths)
     return None
 
 

@@ -81,7 +81,7 @@ def build_trials(
         spread = sorted(changes)[:: len(changes) // SPREAD + 1]
         trials = {number: build(number) for number in (*choose_updates(probe.recording, changes), *spread)}
     most_changed_first = sorted(trials.items(), key=lambda item: -_measure_growth(item[1]))
-    return {number: trial for number, trial in most_changed_first if _is_affordable(probe, trial)}
+    return {number: trial for number, trial in most_changed_first if is_affordable(probe, trial)}
 
 
 def _measure_growth(trial: Trial) -> float:
@@ -89,7 +89,8 @@ def _measure_growth(trial: Trial) -> float:
     return stored / sum(count_elements(fields) for _, fields in trial.recorded)
 
 
-def _is_affordable(probe: Probe, trial: Trial) -> bool:
+def is_affordable(probe: Probe, trial: Trial) -> bool:
+    """Return whether a trial takes at most a few seconds, and fits in memory."""
     batches = [fields for _, fields in (*trial.recorded, *trial.stored)]
     return estimate_cost(probe, trial) <= MAX_COST and max(map(_count_positions, batches)) <= MAX_TOKENS
 
