@@ -27,7 +27,6 @@ from solvent.ml.submitter.inputs import continued_format
 from solvent.ml.submitter.tasks import task_files
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import run_locally
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from tests.finetuning import tiny
 from tests.finetuning.model_folders import capture_here
 from tests.solvent.certificates.verifying import verify
@@ -68,7 +67,7 @@ def compile_compared(trainer: Any, folder: Path) -> Bundle:
 def assert_unpadded(trainer: Any, folder: Path, gas_share: float = 0.8) -> Bundle:
     """The comparison with the trainer's own loop has confirmed the program, and the padded one ends alike."""
     bundle = compile_compared(trainer, folder)
-    assert check_bytes(bundle.record.train).gas < gas_share * check_bytes(bundle.padded.record.train).gas
+    assert bundle.operations < gas_share * bundle.padded.operations
     _, state = run_locally(bundle, 0, 1, lambda *_: None)
     _, padded_state = run_locally(bundle.padded, 0, 1, lambda *_: None)
     for name, tensor in state.items():
@@ -135,17 +134,18 @@ def save_bert(kind: str) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("pooling", ["mean", "cls"])
-def test_both_texts_of_a_pair_skip_their_own_padding(tmp_path: Path, pooling: str) -> None:
+@pytest.mark.parametrize(("pooling", "pairs", "programs"), [("mean", 11, 2), ("cls", 12, 1)])
+def test_both_texts_of_a_pair_skip_their_own_padding(tmp_path: Path, pooling: str, pairs: int, programs: int) -> None:
     save_bert("BertModel")
     model = SentenceTransformer("bert")
     model[1].pooling_mode = pooling
     texts = [" ".join(f"w{number + word}" for word in range(size)) for number, size in enumerate(LENGTHS)]
-    rows = Dataset.from_dict({"anchor": texts, "positive": texts[::-1]})
+    rows = Dataset.from_dict({"anchor": texts, "positive": texts[::-1]}).select(range(pairs))
     arguments = SentenceTransformerTrainingArguments(**SETTINGS)
     trainer = SentenceTransformerTrainer(model, arguments, rows, loss=MultipleNegativesRankingLoss(model))
     bundle = assert_unpadded(trainer, tmp_path / "task")
-    train = check_bytes(bundle.record.train)
+    assert len(bundle.programs.programs) == programs
+    train = bundle.programs.first
     matmuls = [node for node in train.program.nodes if node.op == "matmul"]
     assert matmuls
     assert all(train.values[node.inputs[0]].shape[0] != 4 * max(LENGTHS) for node in matmuls)

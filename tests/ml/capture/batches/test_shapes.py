@@ -73,6 +73,7 @@ def test_short_batches_are_exact_anywhere_in_an_accumulated_update(tmp_path: Pat
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_fields_with_several_blocks_of_rows_keep_them(tmp_path: Path) -> None:
     def loss(model: nn.Module, batch: Batch) -> Tensor:
         first, second = model(batch["pairs"]).chunk(2)
@@ -100,6 +101,7 @@ class BySize(nn.Module):
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["rows1"])
 @pytest.mark.parametrize("rows", [([5], [3], [3], [5], [3]), ([5, 3], [3, 3], [3, 5], [5, 5], [3])])
 def test_state_that_only_some_shapes_change_is_that_of_pytorch(rows: Any, tmp_path: Path) -> None:
     bundle = train_alike(BySize(), contrast, list_updates(*rows), tmp_path)
@@ -107,6 +109,7 @@ def test_state_that_only_some_shapes_change_is_that_of_pytorch(rows: Any, tmp_pa
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_custom_step_has_a_program_for_each_shape(tmp_path: Path) -> None:
     def step(model: nn.Module, optimizer: torch.optim.Optimizer, x: Tensor) -> Tensor:
         optimizer.zero_grad()
@@ -129,6 +132,7 @@ def test_a_custom_step_has_a_program_for_each_shape(tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_report_of_each_row_ends_in_zeros_for_a_short_batch(tmp_path: Path) -> None:
     def loss(model: nn.Module, batch: Batch) -> Tensor:
         sums = batch["x"].sum(1)
@@ -143,6 +147,7 @@ def test_a_report_of_each_row_ends_in_zeros_for_a_short_batch(tmp_path: Path) ->
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_every_program_reads_frozen_weights_in_half_precision(tmp_path: Path) -> None:
     class Adapted(nn.Module):
         def __init__(self) -> None:
@@ -167,6 +172,7 @@ def copy_as_float32(model: nn.Module) -> tuple[nn.Module, Loss, torch.optim.Opti
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_int8_is_in_every_program_that_gains_from_it(tmp_path: Path) -> None:
     wide = torch.randn(256, 256, generator=torch.Generator().manual_seed(0)) / 4
     updates = [[({"x": wide[:rows]}, 1.0)] for rows in (256, 255)]
@@ -176,6 +182,7 @@ def test_int8_is_in_every_program_that_gains_from_it(tmp_path: Path) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["short updates"])
 @pytest.mark.parametrize("comparison", ["short updates", "long updates", "single batches"])
 def test_a_wrong_program_for_a_rare_shape_is_refused(
     comparison: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -197,6 +204,7 @@ def test_a_wrong_program_for_a_rare_shape_is_refused(
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_an_error_in_one_shape_names_it(tmp_path: Path) -> None:
     config = describe(nn.BatchNorm1d(4), contrast, list_updates([5], [1]))
     with pytest.raises(UnsupportedOperator, match=r"more than 1 value per channel(.|\n)*batches of x \[1, 4\]"):
@@ -320,6 +328,7 @@ def test_more_than_eight_batch_sizes_are_refused() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_shards_draw_from_the_rows_of_batches_that_keep_their_sizes(tmp_path: Path) -> None:
     model = nn.BatchNorm1d(4)
     objects = model, nn.MSELoss(), torch.optim.SGD(model.parameters()), DataLoader(TensorDataset(X, -X), 16)
@@ -329,6 +338,7 @@ def test_shards_draw_from_the_rows_of_batches_that_keep_their_sizes(tmp_path: Pa
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_short_batch_that_can_be_filled_has_the_same_task_under_every_limit(tmp_path: Path) -> None:
     model = nn.Linear(4, 2)
     loader = DataLoader(TensorDataset(X, (X[:, 0] > 0).long()), 16)

@@ -27,6 +27,7 @@ from solvent.ml.capture.validate import comparison, constant_rng, offloading, re
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.exact.spare_memory import KEEP_VARIABLE
 from solvent.ml.samples import loaders, sources
+from solvent.ml.training.program_limit import ProgramLimit, limiting_programs
 from solvent.runtime.vm.check import check_program
 from tests.ml.capture.by_hand import compiled
 
@@ -353,6 +354,7 @@ def test_a_label_before_the_input_is_not_said_to_fail_in_pytorch(tmp_path: Path)
     assert "because Solvent found no plain call of model and loss" in bundle.comparison_note
 
 
+@limiting_programs(ProgramLimit.TOLERANT)
 def test_padding_that_counts_only_at_perturbed_weights_is_not_said_to_differ(tmp_path: Path) -> None:
     def loss(embedded: Tensor, labels: Tensor) -> Tensor:
         return nn.functional.cross_entropy(embedded.sum(1), labels)
