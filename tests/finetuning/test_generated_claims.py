@@ -47,6 +47,10 @@ SAMPLED = {
     "local adapter": ("local, adapter", "honest"),
     "rewritten": ("rewritten, both", "false last step"),
     "rewritten score": ("rewritten score", "false rows"),
+    "plan": ("plan", "honest"),
+    "order": ("plan, continued", "other order"),
+    "local plan": ("local, plan", "honest"),
+    "one step": ("rewritten, plan", "program for the last step"),
 }
 REPLAY_ALONE = Options(replay="all", node=UNANCHORED)
 ONCE_VERIFIED = {

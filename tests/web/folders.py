@@ -29,6 +29,7 @@ WORLDS = (
     ("continued", "other learning rate"),
     ("private", "copied labels"),
     ("local, both", "second score"),
+    ("local, plan", HONEST),
 )
 """A world costs more to build than all its cases, so these are few, and all their cases are used."""
 CASES = [

@@ -22,6 +22,8 @@ class Kind:
     has_private_score: bool = False
     origin: str = CHAIN
     score_origin: str = CHAIN
+    has_plan: bool = False
+    """Whether each epoch ends in a short batch, which has a step program of its own."""
 
     @property
     def is_local(self) -> bool:
@@ -46,6 +48,10 @@ KINDS = {
     "rewritten, both": Kind(origin=REWRITTEN, score_origin=REWRITTEN),
     "rewritten, continued": Kind(is_continued=True, origin=REWRITTEN),
     "rewritten score": Kind(score_origin=REWRITTEN),
+    "plan": Kind(has_plan=True),
+    "plan, continued": Kind(is_scored=False, is_continued=True, has_plan=True),
+    "local, plan": Kind(is_scored=False, origin=LOCAL, score_origin=LOCAL, has_plan=True),
+    "rewritten, plan": Kind(is_scored=False, origin=REWRITTEN, has_plan=True),
 }
 
 # -- What a publisher does on the chain (`worlds`) --------------------------------------------------------------------
@@ -55,6 +61,7 @@ HONEST_DEEDS = (HONEST, "score on other rows", "second score", "stranger's score
 MODEL_LIES = ("other first weights", "other architecture")
 CONFIGURATION_LIES = ("hidden architecture", "false configuration")
 SCRIPT_LIES = ("other learning rate", "trained on test rows", "hidden earlier task")
+PLAN_LIES = ("other order", "swapped program", "program for the last step")
 WORKER_LIES = ("false first step", "false last step")
 SCORE_LIES = ("copied labels", "false rows", "one false row", "other labels", "false second score", "borrowed score")
 DEEDS = {
@@ -75,6 +82,10 @@ DEEDS = {
     "rewritten, both": (*WORKER_LIES, "hidden earlier task", "one false row", "borrowed score"),
     "rewritten, continued": ("false last step", "false rows"),
     "rewritten score": ("false rows",),
+    "plan": (*PLAN_LIES, "other learning rate", *WORKER_LIES),
+    "plan, continued": PLAN_LIES,
+    "local, plan": ("trained on test rows",),
+    "rewritten, plan": (*PLAN_LIES, "false last step"),
 }
 WORLDS = [(kind, deed) for kind in KINDS for deed in (HONEST, HONEST, HONEST, *DEEDS[kind])]
 """In the order of their seeds. Honest worlds come three times, since most edits are made to them."""
@@ -96,6 +107,7 @@ UNANCHORED = "none"
 STRIPPED = ("evidence", "bytes", "blocks", "entries", "type")
 """What is taken out of a chain's certificate. Without its ``type``, it has that of a local one, and no ``chain``."""
 REMOVED_PROOFS = ("programs", "pool", "audits")
+REMOVED_OF_PLANS = ("plan", "one program")
 """Removing one of these writes the statements again, which would undo an edit."""
 
 
@@ -246,6 +258,8 @@ def _list_edits(kind: Kind) -> list[str]:
 def _list_removals(kind: Kind, is_edited: bool) -> list[str]:
     has_proofs = kind.origin == kind.score_origin == CHAIN
     removals = ["scalars"] if is_edited or not has_proofs else ["scalars", *REMOVED_PROOFS]
+    if kind.has_plan and has_proofs and not is_edited:
+        removals += REMOVED_OF_PLANS
     if kind.family != PLAIN:
         removals += ["tokenizer"]
     if kind.is_scored:

@@ -20,6 +20,7 @@ from safetensors.torch import load_file, save_file
 from solvent.bench.market.harness.accounts import account
 from solvent.certificates.collecting import collect_evidence
 from solvent.certificates.evidence import Entries, Evidence
+from solvent.certificates.plans import decode_plan, encodes_plan, hash_entry
 from solvent.certificates.records import verify_evidence
 from solvent.certificates.statement import build_claims, split_statement
 from solvent.certificates.verifying import hash_file
@@ -210,6 +211,8 @@ def remove_evidence(world: World, folder: Path, removed: str) -> None:
         path.unlink()
     reductions: dict[str, Callable[[Evidence], Evidence]] = {
         "programs": lambda evidence: replace(evidence, programs=()),
+        "plan": lambda evidence: _leave_out_plans(evidence, with_all_programs=True),
+        "one program": lambda evidence: _leave_out_plans(evidence, with_all_programs=False),
         "pool": lambda evidence: _leave_out_pools(world, evidence),
         "audits": lambda evidence: _prove_after_pruning(world, evidence),
     }
@@ -217,6 +220,16 @@ def remove_evidence(world: World, folder: Path, removed: str) -> None:
         for statement in (folder / CERTIFICATE, *folder.glob("evaluations/*.json")):
             _change_evidence(statement, reductions[removed])
     rewrite_digests(folder)
+
+
+def _leave_out_plans(evidence: Evidence, with_all_programs: bool) -> Evidence:
+    """Leave out the last program of each plan, or the plans with all their programs."""
+    plans = [entry for entry in evidence.programs if encodes_plan(entry)]
+    if with_all_programs:
+        hidden = {root for plan in plans for root in (hash_entry(plan), *decode_plan(plan).programs)}
+    else:
+        hidden = {decode_plan(plan).programs[-1] for plan in plans}
+    return replace(evidence, programs=tuple(entry for entry in evidence.programs if hash_entry(entry) not in hidden))
 
 
 def _leave_out_pools(world: World, evidence: Evidence) -> Evidence:

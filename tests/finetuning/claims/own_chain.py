@@ -28,7 +28,7 @@ from tests.solvent.certificates.forging import NO_LIE, RESULTS_LIE, WEIGHTS_LIES
 from tests.support.seeds import seed_generators
 from tests.support.verdicts import ACCEPTING
 
-FORGED_KINDS = ("both", "continued", "scored", "private", "adapter", "transformers, both")
+FORGED_KINDS = ("both", "continued", "scored", "private", "adapter", "transformers, both", "plan")
 SEEDS_PER_KIND = 50
 """Consecutive seeds share a world, which costs more to build than many cases."""
 UNREAD_BY_SCRIPT = {"salt", "seed", "data_blob", "scalars_blob", "checkpoint_interval", "first_step", "steps"}

@@ -49,6 +49,16 @@ def build():
     model = build_model({weights!r})
     return model, nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr={rate})
 """
+PLAN_TRAINING = """
+from torch.utils.data import DataLoader, TensorDataset
+
+DATA = DataLoader(TensorDataset(*read({rows!r})), batch_size=6), read("test")
+STEPS, COMPARE = {steps}, False
+
+def build():
+    model = build_model({weights!r})
+    return model, nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr={rate})
+"""
 PLAIN_EVALUATION = """
 DATA = read("test")
 
@@ -110,6 +120,8 @@ class Script:
     :ivar architecture: The index in `SETTINGS` of the value that the model computes with.
     :ivar stated: The index of the value that its saved configuration has.
     :ivar first_weights: The seed of the weights that it loads. A plain training with 0 lets its task draw them.
+    :ivar has_plan: Whether it has a loader with a short last batch.
+    :ivar plan_lie: One of `PLAN_LIES`, which its publisher puts into the compiled task.
     """
 
     family: str
@@ -118,11 +130,13 @@ class Script:
     first_weights: int = 0
     rate: float = 0.05
     rows: str = "training"
+    has_plan: bool = False
+    plan_lie: str = ""
 
     @property
     def training(self) -> tuple[object, ...]:
         """All that decides the result of its training."""
-        return self.architecture, self.first_weights, self.rate, self.rows
+        return self.architecture, self.first_weights, self.rate, self.rows, self.plan_lie
 
     def write(self, folder: Path) -> None:
         """Fill the folder in which its task files run."""
@@ -131,7 +145,7 @@ class Script:
             _save_rows(self.family, name, folder)
         weights = WEIGHTS_FILE if self.first_weights else None
         template = PLAIN_TRAINING if self.family == PLAIN else LIBRARY_TRAINING
-        (folder / TRAINING_FILE).write_text(self._render(template, weights))
+        (folder / TRAINING_FILE).write_text(self._render(PLAN_TRAINING if self.has_plan else template, weights))
         torch.manual_seed(self.first_weights)
         if self.family == PLAIN:
             model = self.run(folder)["build_model"]()

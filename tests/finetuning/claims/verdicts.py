@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 from solvent.bench.market.harness.accounts import account
 from solvent.runtime.crypto import to_ss58
 from tests.finetuning.claims import edits, rewriting, scripts
-from tests.finetuning.claims.cases import INPUT_EDITS, PLAIN, SIDE_CHAIN, UNANCHORED, Case
+from tests.finetuning.claims.cases import INPUT_EDITS, PLAIN, REMOVED_OF_PLANS, SIDE_CHAIN, UNANCHORED, Case
 from tests.finetuning.claims.machine import URL, Output, run_verify
 from tests.finetuning.claims.sentences import judge_sentence
 from tests.finetuning.claims.truth import COMPILED, Truth
@@ -217,7 +217,8 @@ def _judge_self_replay(truth: Truth, output: Output) -> Iterator[Fault]:
         yield Fault(Rule.HONEST_UNCHECKED, output.document.get("error", "the computation was not replayed"))
     elif case.is_honest and has_inputs and not kind.has_private_score and output.code != VERIFIED:
         yield Fault(Rule.HONEST_UNCHECKED, output.document["error"])
-    is_complete = truth.removed not in ("inputs", "rows", "programs", "results") and not kind.has_private_training
+    needed = ("inputs", "rows", "programs", "results", *REMOVED_OF_PLANS)
+    is_complete = truth.removed not in needed and not kind.has_private_training
     if not case.names_chain and not is_complete and output.code == VERIFIED:
         yield Fault(Rule.UNTRUE_VERDICT, "exit code 0 without a chain, and without all that a replay needs")
 

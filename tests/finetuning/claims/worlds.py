@@ -24,21 +24,23 @@ import solvent
 from solvent.bench.market.harness.accounts import account
 from solvent.certificates.statement import CERTIFICATE_FILE, split_statement
 from solvent.chain.ledger import open_ledger
+from solvent.formats.step_programs import is_plan, pack_steps, unpack_steps
 from solvent.ml import progress
 from solvent.ml.capture.host import child_process
 from solvent.ml.capture.model_folder import reloading
 from solvent.ml.submitter import Request, Start, Submitter
 from solvent.ml.submitter.tasks.task_files import capture
-from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.ml.training.replay import Inputs
 from solvent.ml.workers.inputs import task_inputs
+from solvent.runtime import codec
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENTS, Settlement
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE, draft_version, import_runtime
 from tests.finetuning.claims import rewriting, scripts
-from tests.finetuning.claims.cases import CHAIN, KINDS, LOCAL, PLAIN, REWRITTEN, Kind
+from tests.finetuning.claims.cases import CHAIN, KINDS, LOCAL, PLAIN, PLAN_LIES, REWRITTEN, Kind
 from tests.finetuning.claims.machine import Compiler
 from tests.finetuning.claims.scripts import STEPS, Script
 from tests.solvent.certificates.chains import SOLVER, SUBMITTER, VERIFIER, Site, start_development
@@ -60,6 +62,7 @@ DEVIATIONS: dict[str, dict[str, Any]] = {
     "false configuration": {"stated": 1},
     "other learning rate": {"rate": 0.1},
     "trained on test rows": {"rows": "test"},
+    **{lie: {"plan_lie": lie} for lie in PLAN_LIES},
 }
 """How the script that ran differs from the published one."""
 
@@ -128,7 +131,25 @@ class Lab:
             seed_generators("compiling")  # as in the compiler's own process, the file's seed must not be set already
             with chdir(place), _skipping_trial_load(script):
                 self._bundles[script] = capture(place / scripts.TRAINING_FILE, place / "compiled")
+            assert is_plan(self._bundles[script].record.train) == script.has_plan
+            if script.plan_lie:
+                self._bundles[script] = self._forge_plan(script)
         return self._bundles[script]
+
+    def _forge_plan(self, script: Script) -> Bundle:
+        """Change the order of a compiled plan, or let some steps run a program of another architecture."""
+        bundle = self._bundles[script]
+        plan = unpack_steps(bundle.record.train)
+        other = unpack_steps(self.compile(replace(script, architecture=1, plan_lie="")).record.train)
+        order = (plan.order * STEPS)[:STEPS]
+        forged = {
+            "other order": pack_steps(plan.programs, b"\1" + order[1:]),
+            "swapped program": pack_steps([plan.programs[0], other.programs[1]], plan.order),
+            "program for the last step": pack_steps([*plan.programs, other.programs[0]], order[:-1] + b"\2"),
+        }
+        record = codec.replace(bundle.record, train=forged[script.plan_lie])
+        (bundle.folder / RECORD_FILE).write_bytes(codec.encode(record))
+        return Bundle.open(bundle.folder)
 
     def world(self, kind: str, deed: str) -> World:
         """Return a world, which is the same whichever were built before it."""
@@ -173,7 +194,7 @@ class World:
         self.kind: Kind = KINDS[kind]
         self.home = home
         self.folder = home / "model"
-        self.published = Script(self.kind.family)
+        self.published = Script(self.kind.family, has_plan=self.kind.has_plan)
         self.actual = replace(self.published, **DEVIATIONS.get(deed, {}))
         self.hides_earlier_task = deed == "hidden earlier task"
         self.sound_segments = 1 + FALSE_STEPS[deed] // INTERVAL if deed in FALSE_STEPS else math.inf
@@ -246,7 +267,7 @@ class World:
         names = self.actual.run(self.lab.place(self.actual))
         if self.kind.family == PLAIN:
             arguments = (*names["build"](), names["DATA"])
-            sizes = {"steps": names["STEPS"], "batch_size": names["BATCH_SIZE"]}
+            sizes = {"steps": names["STEPS"], "batch_size": names.get("BATCH_SIZE")}
             sizes["reinitialize"] = not self.actual.first_weights  # as its task file's `build` does
         else:
             arguments, sizes = (names["build"](),), {}
