@@ -16,6 +16,7 @@ from solvent.certificates.verifying import verify_unanchored
 from solvent.ml.certificates.diff.folders import compare_folders
 from solvent.ml.certificates.diff.samples import is_packed
 from solvent.ml.certificates.diff.trainings import list_trainings
+from solvent.ml.certificates.parts import list_parts
 from solvent.ml.submitter.train_call.trainers import division
 from solvent.runtime.pallets import workers
 from tests.support.notebook import Notebook
@@ -33,9 +34,13 @@ class Regression(nn.Module):
         return {"loss": nn.functional.mse_loss(self.dropout(x) @ self.weight, labels)}
 
 
-def train(name: str, terms: dict[str, Any], dropout: float = 0.0, edited_row: int | None = None) -> Path:
+def train(
+    name: str, terms: dict[str, Any], dropout: float = 0.0, edited_row: int | None = None, row_count: int = 12
+) -> Path:
     """Train one epoch in the rows' order, with a checkpoint after each third."""
-    rows = [{"x": torch.full((4,), row / 8), "labels": torch.tensor([float(row == edited_row)])} for row in range(12)]
+    rows = [
+        {"x": torch.full((4,), row / 8), "labels": torch.tensor([float(row == edited_row)])} for row in range(row_count)
+    ]
     settings = {"per_device_train_batch_size": 2, "num_train_epochs": 1, "train_sampling_strategy": "sequential"}
     arguments = TrainingArguments(
         f"{name}-out", save_steps=2, learning_rate=0.1, max_grad_norm=0, use_cpu=True, **settings
@@ -63,6 +68,21 @@ def test_parts_are_no_difference_unless_they_draw_other_dropout(
     report = compare_folders(train("local-dropout", {"local": True}, 0.5), train("dropout", notebook.terms, 0.5))
     assert [(cause.subject, cause.where) for cause in report.causes] == [("parts", {"step": 2})] * is_cut
     assert bool(report.results) == is_cut
+
+
+def test_cut_parts_with_short_batches_are_one_training(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(division, "_can_start_unsettled", lambda *_: True)
+    monkeypatch.setattr(division, "_try_one_task", lambda *_: False)
+    notebook.wait_for(lambda: len(list(notebook.client.items(workers.KNOWLEDGE))) == 2)
+    in_parts = train("parts", notebook.terms, row_count=11)
+    verified = solvent.verify_by_replay(in_parts)
+    assert [len(verified.certified.get_plan(part.spec).programs) for part in list_parts(verified.certified)] == [
+        2,
+        1,
+        2,
+    ]
+    report = compare_folders(train("local", {"local": True}, row_count=11), in_parts)
+    assert (report.is_equal, report.uncompared) == (True, [])
 
 
 def pad(rows: list[dict[str, list[int]]]) -> dict[str, Tensor]:
