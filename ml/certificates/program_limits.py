@@ -17,11 +17,10 @@ Compiled = TypeVar("Compiled")
 
 def infer_limit(verified: Verified, task: SettledTask) -> ProgramLimit:
     """Return a limit under which a task's script gives that task. No certificate states the one that it had."""
-    if task.spec.program in verified.certified.plans:
-        return ProgramLimit.PRIVATE if task.is_private and not task.is_local else ProgramLimit.NONE
     environment = read_environment(verified.folder, task.id)
-    if task.is_local and environment is not None and environment.compiler == compiler_version.CURRENT:
-        return ProgramLimit.NONE
+    is_todays = environment is not None and environment.compiler == compiler_version.CURRENT
+    if task.spec.program in verified.certified.plans or (task.is_local and is_todays):
+        return ProgramLimit.PRIVATE if task.is_private else ProgramLimit.NONE
     return ProgramLimit.OLD_RUNTIME
 
 
