@@ -35,13 +35,14 @@ class Regression(nn.Module):
 
 
 def train(
-    name: str, terms: dict[str, Any], dropout: float = 0.0, edited_row: int | None = None, row_count: int = 12
+    name: str, terms: dict[str, Any], dropout: float = 0.0, edited_row: int | None = None, is_short: bool = False
 ) -> Path:
     """Train one epoch in the rows' order, with a checkpoint after each third."""
+    row_count, size = (17, 3) if is_short else (12, 2)
     rows = [
         {"x": torch.full((4,), row / 8), "labels": torch.tensor([float(row == edited_row)])} for row in range(row_count)
     ]
-    settings = {"per_device_train_batch_size": 2, "num_train_epochs": 1, "train_sampling_strategy": "sequential"}
+    settings = {"per_device_train_batch_size": size, "num_train_epochs": 1, "train_sampling_strategy": "sequential"}
     arguments = TrainingArguments(
         f"{name}-out", save_steps=2, learning_rate=0.1, max_grad_norm=0, use_cpu=True, **settings
     )
@@ -74,14 +75,14 @@ def test_cut_parts_with_short_batches_are_one_training(notebook: Notebook, monke
     monkeypatch.setattr(division, "_can_start_unsettled", lambda *_: True)
     monkeypatch.setattr(division, "_try_one_task", lambda *_: False)
     notebook.wait_for(lambda: len(list(notebook.client.items(workers.KNOWLEDGE))) == 2)
-    in_parts = train("parts", notebook.terms, row_count=11)
+    in_parts = train("parts", notebook.terms, is_short=True)
     verified = solvent.verify_by_replay(in_parts)
     assert [len(verified.certified.get_plan(part.spec).programs) for part in list_parts(verified.certified)] == [
         2,
         1,
         2,
     ]
-    report = compare_folders(train("local", {"local": True}, row_count=11), in_parts)
+    report = compare_folders(train("local", {"local": True}, is_short=True), in_parts)
     assert (report.is_equal, report.uncompared) == (True, [])
 
 

@@ -12,6 +12,7 @@ import numpy as np
 from solvent.ml.training.job import epoch_order
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import RECORDED_ORDER
+from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import DataSource
 
 TOKENS, LABELS, POSITIONS = "input_ids", "labels", "position_ids"
@@ -38,12 +39,34 @@ def is_packed(data: DataSource) -> bool:
     return data.order_seed == RECORDED_ORDER and data.batch_size == 1 and {TOKENS, LABELS, POSITIONS} <= names
 
 
-def list_samples(data: DataSource, rows: Tensors) -> list[Sample]:
-    """Return the samples in the order of their rows."""
+def count_read_rows(program: CheckedProgram, batch_size: int) -> int:
+    """Return how many of a batch's first rows a step program may read. That of a short batch slices them out."""
+    sources = enumerate(program.program.inputs)
+    batches = {value for value, source in sources if source.kind == "batch" and source.name != OF_THE_BATCH}
+    most = 0
+    for node in program.program.nodes:
+        for value in batches.intersection(node.inputs):
+            if node.op != "strided":
+                return batch_size
+            offset, *rest = node.attributes
+            shape, strides = rest[: len(rest) // 2], rest[len(rest) // 2 :]
+            last = offset + sum((size - 1) * max(stride, 0) for size, stride in zip(shape, strides, strict=True))
+            most = max(most, last * batch_size // program.values[value].elements + 1)
+    return most or batch_size
+
+
+def list_samples(data: DataSource, rows: Tensors, read_rows: Sequence[int]) -> list[Sample]:
+    """Return the samples in the order of their rows.
+
+    :param read_rows: For each step of a recording, in a cycle, how many of its rows are samples. The others fill it.
+    """
     is_recorded = data.order_seed == RECORDED_ORDER
     names = sorted(name for name in rows if not is_recorded or name != OF_THE_BATCH)
     samples = []
     for number, index in enumerate(list_order(data)):
+        step, place = divmod(number, data.batch_size)
+        if is_recorded and place >= read_rows[step % len(read_rows)]:
+            continue
         row = {name: rows[name][index] for name in names}
         if is_recorded and LABELS in row and (row[LABELS] == IGNORED).all():
             continue

@@ -16,7 +16,7 @@ from solvent.certificates.standings import continues_training
 from solvent.certificates.steps import accumulates
 from solvent.certificates.validation import check_untrusted
 from solvent.certificates.weights import Leaf
-from solvent.ml.certificates.diff.samples import Sample, list_samples
+from solvent.ml.certificates.diff.samples import Sample, count_read_rows, list_samples
 from solvent.ml.certificates.diff.settings import Settings
 from solvent.ml.certificates.parts import cut_inputs_of, is_cut
 from solvent.ml.training.proof import checkpoint_steps
@@ -115,7 +115,11 @@ class Training:
     @cached_property
     def samples(self) -> list[Sample] | None:
         """The user's samples in those rows."""
-        return None if self.rows is None else list_samples(self.spec.data, self.rows)
+        if self.rows is None:
+            return None
+        size = self.spec.data.batch_size
+        counts = [size if program is None else count_read_rows(program, size) for program in self.programs.values()]
+        return list_samples(self.spec.data, self.rows, [counts[index] for index in self.plan.order])
 
     @cached_property
     def scalars(self) -> np.ndarray | None:
