@@ -34,10 +34,18 @@ class Regression(nn.Module):
         return {"loss": nn.functional.mse_loss(self.dropout(x) @ self.weight, labels)}
 
 
+class Centering(Regression):
+    def forward(self, x: Tensor, labels: Tensor) -> dict[str, Tensor]:
+        return super().forward(x - x.mean(0), labels)
+
+
 def train(
     name: str, terms: dict[str, Any], dropout: float = 0.0, edited_row: int | None = None, is_short: bool = False
 ) -> Path:
-    """Train one epoch in the rows' order, with a checkpoint after each third."""
+    """Train one epoch in the rows' order, with a checkpoint after each third.
+
+    :param is_short: Whether the last batch is short, and so needs a step program of its own.
+    """
     row_count, size = (17, 3) if is_short else (12, 2)
     rows = [
         {"x": torch.full((4,), row / 8), "labels": torch.tensor([float(row == edited_row)])} for row in range(row_count)
@@ -46,7 +54,8 @@ def train(
     arguments = TrainingArguments(
         f"{name}-out", save_steps=2, learning_rate=0.1, max_grad_norm=0, use_cpu=True, **settings
     )
-    solvent.train(Trainer(Regression(dropout), arguments, None, rows), certify=name, include_data=True, **terms)
+    model = Centering(dropout) if is_short else Regression(dropout)
+    solvent.train(Trainer(model, arguments, None, rows), certify=name, include_data=True, **terms)
     return Path(name)
 
 
@@ -77,11 +86,8 @@ def test_cut_parts_with_short_batches_are_one_training(notebook: Notebook, monke
     notebook.wait_for(lambda: len(list(notebook.client.items(workers.KNOWLEDGE))) == 2)
     in_parts = train("parts", notebook.terms, is_short=True)
     verified = solvent.verify_by_replay(in_parts)
-    assert [len(verified.certified.get_plan(part.spec).programs) for part in list_parts(verified.certified)] == [
-        2,
-        1,
-        2,
-    ]
+    plans = [verified.certified.get_plan(part.spec) for part in list_parts(verified.certified)]
+    assert [len(plan.programs) for plan in plans] == [2, 1, 2]
     report = compare_folders(train("local", {"local": True}, is_short=True), in_parts)
     assert (report.is_equal, report.uncompared) == (True, [])
 

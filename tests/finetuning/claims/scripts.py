@@ -36,7 +36,7 @@ def read(name):
     return torch.from_numpy(rows["x"]), torch.from_numpy(rows["y"])
 
 def build_model(weights=None):
-    model = nn.Sequential(nn.Linear(4, 8), nn.{setting}(), nn.Linear(8, 2))
+    model = nn.Sequential(nn.Linear(4, 8), nn.{setting}(), {norm}nn.Linear(8, 2))
     if weights:
         model.load_state_dict(load_file(weights))
     return model
@@ -120,7 +120,7 @@ class Script:
     :ivar architecture: The index in `SETTINGS` of the value that the model computes with.
     :ivar stated: The index of the value that its saved configuration has.
     :ivar first_weights: The seed of the weights that it loads. A plain training with 0 lets its task draw them.
-    :ivar has_plan: Whether it has a loader with a short last batch.
+    :ivar has_plan: Whether it has batch norm, and a loader with a short last batch.
     :ivar plan_lie: One of `PLAN_LIES`, which its publisher puts into the compiled task.
     """
 
@@ -168,6 +168,7 @@ class Script:
         beginning = PLAIN_FILE if self.family == PLAIN else LIBRARY_FILE + MODELS[self.family]
         values = SETTINGS[self.family]
         settings = {"setting": values[self.architecture], "stated": values[self.stated], "weights": weights}
+        settings["norm"] = "nn.BatchNorm1d(8), " * self.has_plan
         return (beginning + ending).format(**settings, steps=STEPS, rate=self.rate, rows=self.rows)
 
 

@@ -283,6 +283,7 @@ class World:
                 accept="folder",
             )
         self.trainings = [task.id for task in _read_local_tasks(self.folder / CERTIFICATE_FILE)]
+        assert (b"step_programs" in (self.folder / CERTIFICATE_FILE).read_bytes()) == self.kind.has_plan
 
     def _run(self, script: Script, start: Start) -> Any:
         bundle = self.lab.compile(script)
