@@ -218,7 +218,7 @@ def market_proofs(world: World) -> Iterator[Case]:
     yield Case("proofs.open_witness", call(last, proofs.OpenWitness(called, fat.WITNESS, fat.SECRET)))
     window = fat.put_audited(world, 52, "window", ("passed",) * 8)
     yield Case("proofs.deadline", due_appointment(window, "window"), unit="proofs.deadline_audit", units=8)
-    single = fat.put_audited(world, 57, "window", ("passed",))
+    single = fat.put_audited(world, 57, "window", ("passed",), verifiers=1)
     yield Case("proofs.deadline.single", due_appointment(single, "window"), unit="proofs.deadline_audit", units=1)
     for salt, status in ((58, "accepted"), (59, "sealed")):
         waiting = fat.put_audited(world, salt, "auditing", ("passed",) * 7 + (status,))
