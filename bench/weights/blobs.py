@@ -75,6 +75,7 @@ def availability(world: World) -> Iterator[Case]:
     yield Case("blobs.leave_holder", call(holder(5), blobs.LeaveHolder()))
     yield from placements(world)
     yield from validators(world)
+    yield model_release(world)
 
 
 def holder(number: int) -> bytes:
@@ -191,12 +192,30 @@ def demands(world: World) -> Iterator[Case]:
         world.write(lambda state, key=key: put_demand(state, key, attempt=1))  # type: ignore[misc]
         placing = call(fat.SOLVER, disputes.PlaceState(task, segment, roots_of(b"start", tensors)))
         yield Case(name, placing, unit="disputes.place_state.tensor", units=tensors)
+    world.write(lambda state: put_demand(state, key, attempt=1, deadline=FINALIZED))
     yield Case("disputes.timeout.withheld", fall_due(process_demands, DEMAND_DUES, DemandDue(key, bytes(32))))
+    world.write(lambda state: put_demand(state, key, attempt=1))
     world.write(lambda state: put_readers(state, task))
     roots = roots_of(b"start", MANY)
     placing = call(fat.SOLVER, disputes.PlaceSealed(task, segment, roots, roots, public_key(fat.SECRET)))
     yield Case("disputes.place_state.sealed", placing, unit="disputes.place_state.tensor", units=MANY)
     yield from rejection(world)
+
+
+def model_release(world: World) -> Case:
+    """Return the case of releasing an awaited model with the most seats, which begins the search for verifiers."""
+    task = fat.put_audited(world, 164, "searching", ())
+    placement = hash_pair(task, task)
+
+    def prepare(state: State) -> None:
+        put_placement(state, placement, blobs.PLACED, signed=True, deadline=0)
+        kept = tasks.KeptModel(placement, tasks.ModelStatus.AWAITED, FINALIZED + 100, ())
+        tasks.KEPT_MODELS.put(state, task, kept)
+
+    world.write(prepare)
+    proof = proofs.PROOFS.get(world.context().state, task)
+    assert proof is not None
+    return Case("disputes.release_model", call(fat.SUBMITTER, disputes.ReleaseModel(task, proof.checkpoints[-1])))
 
 
 def rejection(world: World) -> Iterator[Case]:
@@ -226,9 +245,11 @@ def put_readers(state: State, task: bytes) -> None:
     groups.READERS.put(state, task, groups.Readers(fat.SUBMITTER, "", boxes, (), (public_key(fat.SECRET),)))
 
 
-def put_demand(state: State, key: DemandKey, attempt: int, answered: bool = False) -> None:
+def put_demand(
+    state: State, key: DemandKey, attempt: int, answered: bool = False, deadline: int = FINALIZED + 100
+) -> None:
     """Store an open demand of the last verifier."""
-    DEMANDS.put(state, key, Demand(attempt, 0, LAST, True, bytes(32), FINALIZED + 100, answered, True))
+    DEMANDS.put(state, key, Demand(attempt, 0, LAST, True, bytes(32), deadline, answered, True))
     if attempt:
         proofs.DISPUTES.put(state, proofs.DisputeKey(key.task, key.segment, LAST, is_demand=True), attempt)
     PLACED_STATES.put(state, key.task, (bytes(32),) * (fat.SEGMENTS - 1))

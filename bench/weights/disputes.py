@@ -222,6 +222,7 @@ def defender_timeout(number: int) -> Action:
     def run(ctx: Context) -> None:
         dispute = disputes.DISPUTES.get(ctx.state, number)
         assert dispute is not None
+        disputes.DISPUTES.put(ctx.state, number, replace(dispute, deadline=ctx.clock))
         schedule_alone(ctx, TIMEOUTS, Timeout(number, dispute.moves))
         disputes.process_timeouts(ctx)
         assert disputes.VERDICTS.contains(ctx.state, number)
