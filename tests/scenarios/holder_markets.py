@@ -10,6 +10,7 @@ from typing import Any, cast
 import numpy as np
 
 from solvent.client import Client
+from solvent.formats.step_programs import check_steps
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.tasks.private_tasks import Allowlist
@@ -32,7 +33,8 @@ def bundle_of(market: Market, tiny: TinyTask) -> Bundle:
     write_atomically(file, tiny.data_blob)
     init = program_bytes(tiny.init_program) if tiny.spec.init_program else b""
     record = SimpleNamespace(train=program_bytes(tiny.program), init=init)
-    return cast(Bundle, SimpleNamespace(data_file=file, scalars=tiny.scalars_blob, record=record, start_layout={}))
+    files = {"data_file": file, "scalars": tiny.scalars_blob}
+    return cast(Bundle, SimpleNamespace(**files, record=record, programs=check_steps(record.train), start_layout={}))
 
 
 def submit_for(market: Market, tiny: TinyTask, state: Tensors | None = None) -> bytes:

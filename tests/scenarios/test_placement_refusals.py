@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from solvent.formats.step_programs import check_steps
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.privacy.encryption import sealed_size
 from solvent.ml.submitter.engine.submission import submit_bundle
@@ -35,7 +36,13 @@ def submit(market, allowlist):
     write_atomically(file, tiny.data_blob)
     record = SimpleNamespace(train=program_bytes(tiny.program), init=program_bytes(tiny.init_program))
     bundle = SimpleNamespace(
-        data_file=file, scalars=tiny.scalars_blob, record=record, start_layout={}, start_roots={}, start_task=b""
+        data_file=file,
+        scalars=tiny.scalars_blob,
+        record=record,
+        programs=check_steps(record.train),
+        start_layout={},
+        start_roots={},
+        start_task=b"",
     )
     return submit_bundle(market.chain, secret_key_of(SUBMITTER), bundle, tiny.spec, allowlist=allowlist)
 

@@ -13,6 +13,8 @@ from typing import Any
 import pytest
 import torch
 from click.testing import CliRunner
+from torch import nn
+from torch.utils.data import DataLoader
 
 import solvent
 from solvent import Parts, Request, Run, Single
@@ -136,16 +138,28 @@ def test_a_call_on_runtime_7_refuses_a_short_batch_that_it_cannot_train(
         assert not notebook.tasks
 
 
+class MeanToken(nn.Module):
+    """Its output changes with padding, so each length of its rows gets a program if it can."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.embed = nn.Embedding(5, 2)
+
+    def forward(self, input_ids: torch.Tensor) -> Any:
+        return self.embed(input_ids).mean(1)
+
+
 @pytest.mark.thorough
 def test_a_repeated_call_does_not_pay_again_after_the_networks_upgrade(
     notebook: Notebook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def train(**keywords: Any) -> torch.Tensor:
-        loader = run_script()["DATA"]
-        model = torch.nn.Linear(6, 2)
-        optimizer = torch.optim.SGD(model.parameters(), 0.1)
-        solvent.train(model, torch.nn.CrossEntropyLoss(), optimizer, loader, epochs=2, **notebook.terms, **keywords)
-        return model.weight.detach()
+        torch.manual_seed(0)
+        batches = [(torch.randint(1, 5, (4, length)), torch.randint(2, (4,))) for length in (3, 2, 3)]
+        model = MeanToken()
+        objects = model, nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), 0.1), DataLoader(batches, None)
+        solvent.train(*objects, epochs=1, accept="padding", **notebook.terms, **keywords)
+        return model.embed.weight.detach()
 
     with monkeypatch.context() as before_upgrade:
         before_upgrade.setattr(program_limits, "require_task_runtime", lambda _: 7)

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from solvent.formats.step_programs import check_steps
 from solvent.ml.exact import speed
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.speed import promise_speed
@@ -119,7 +120,8 @@ def test_speeds_convert_without_loss(preset: str) -> None:
 
 def test_a_submitter_gets_the_lowest_speed_that_fits_or_is_shown_what_would() -> None:
     state, given = Market(solvers=0, verifiers=0).state, submission()
-    bundle = SimpleNamespace(record=SimpleNamespace(train=given.program, init=given.init_program))
+    record = SimpleNamespace(train=given.program, init=given.init_program)
+    bundle = SimpleNamespace(record=record, programs=check_steps(record.train))
     client = SimpleNamespace(read=lambda item: item.get(state))
     assert choose_deadline_options(client, bundle, SPEC, None) == tasks.NO_OPTIONS
     least = choose_deadline_options(client, bundle, LONG, None).minimum_speed // 10**6
