@@ -64,8 +64,8 @@ def list_lengths(arranged):
     return sorted(length for (_, length), _ in arranged.list_read_shapes("input_ids"))
 
 
-def build_sft():
-    wanted = trl.SFTConfig("out", per_device_train_batch_size=2, gradient_accumulation_steps=2, **ARGUMENTS)
+def build_sft(**options):
+    wanted = trl.SFTConfig("out", per_device_train_batch_size=2, gradient_accumulation_steps=2, **ARGUMENTS | options)
     chats = Dataset.from_list([{"input_ids": text.tolist()} for text in TEXTS])
     lora = LoraConfig(task_type="CAUSAL_LM", init_lora_weights=False)
     trainer = trl.SFTTrainer(
@@ -85,6 +85,7 @@ def build_trainer(size, accumulation, counts_tokens=True):
 
 TRAINERS = {
     "sft": build_sft,
+    "sft without padding": lambda: build_sft(padding_free=True, max_length=None),
     "a mean for each micro-batch": lambda: build_trainer(2, 3, counts_tokens=False),
     "one chat an update": lambda: build_trainer(1, 1),
 }

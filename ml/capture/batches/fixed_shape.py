@@ -7,7 +7,7 @@ shape, as far as the task's `ProgramLimit` allows.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 
 import numpy as np
@@ -31,7 +31,7 @@ from solvent.ml.capture.batches.padding import find_shapes
 from solvent.ml.capture.batches.padding_effects import PaddingEffects
 from solvent.ml.capture.batches.padding_plan import PaddingPlan, list_steps, plan_padding
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, probing
-from solvent.ml.capture.batches.sequence_bounds import drop_bounds, has_bounds, without_bounds
+from solvent.ml.capture.batches.sequence_bounds import drop_bounds, has_bounds, validate_bounds_unused, without_bounds
 from solvent.ml.capture.batches.trials import Finding, build_trials, run_trial
 from solvent.ml.capture.graph.builder import Shape
 from solvent.ml.progress import stage
@@ -78,19 +78,30 @@ def arrange(
     the batches cannot be stored in one shape, and `TooManyShapes`.
     """
     batches = [batch.fields for batch in recording.batches]
-    # Bounds that fit one shape stay: they are part of the samples by which a paid task is recognised.
-    if has_bounds(batches[0]) and _find_uneven_field(batches):
+    max_lengths = get_program_limit().max_lengths
+
+    def arrange_without_bounds() -> Arrangement:
         with probing(recording, model, loss, optimizer) as bounds_probe:
-            recording = without_bounds(recording, bounds_probe)
-        held_out = [drop_bounds(fields) for fields in held_out]
-        arranged = arrange(recording, model, loss, optimizer, may_pack=may_pack, held_out=held_out, int8=int8)
-        return replace(arranged, as_samples=lambda fields: arranged.as_samples(drop_bounds(fields)))
+            validate_bounds_unused(recording, bounds_probe)
+        plain = [drop_bounds(fields) for fields in held_out]
+        inner = arrange(without_bounds(recording), model, loss, optimizer, may_pack=may_pack, held_out=plain, int8=int8)
+        return replace(inner, as_samples=lambda fields: inner.as_samples(drop_bounds(fields)))
+
+    if has_bounds(batches[0]):
+        if _find_uneven_field(batches):
+            return arrange_without_bounds()
+        # Bounds that fit one shape stay in a task of one program: they are part of the samples that identify it.
+        packing = find_cheapest_packing(without_bounds(recording).updates, model, True, int8, max_lengths)
+        if may_pack and packing and len(packing.lengths) > 1:
+            with suppress(DataMalformed):
+                arranged = arrange_without_bounds()
+                if arranged.is_packed and arranged.length_count > 1:
+                    return arranged
 
     _require_rows(batches)
     shapes = find_shapes([*batches, *held_out])
     # An update of several weighted steps cannot be compiled if the optimizer has hooks.
     may_weigh = not optimizer._optimizer_step_pre_hooks and not optimizer._optimizer_step_post_hooks
-    max_lengths = get_program_limit().max_lengths
     may_pack = may_pack and may_weigh and bool(find_cheapest_packing(recording.updates, model, True, int8, max_lengths))
     has_one_shape = not shapes and len(set(map(count_rows, batches))) == 1
     needs_probe = may_pack or not has_one_shape

@@ -29,8 +29,8 @@ def drop_bounds(fields: Fields) -> Fields:
     return {name: array for name, array in fields.items() if name not in BOUNDS}
 
 
-def without_bounds(recording: Recording, probe: Probe) -> Recording:
-    """Return a recording without the `BOUNDS` fields. Raises `DataMalformed` if loss or gradients depend on them."""
+def validate_bounds_unused(recording: Recording, probe: Probe) -> None:
+    """Raise `DataMalformed` if loss or gradients depend on the `BOUNDS` fields."""
     # Only a row of several sequences shows whether the model keeps them apart.
     sample = min((batch.fields for batch in recording.batches), key=_rank)
     if not agree(probe.measure(sample), [(1.0, probe.measure(drop_bounds(sample)))]):
@@ -38,6 +38,10 @@ def without_bounds(recording: Recording, probe: Probe) -> Recording:
             f"the model needs {', '.join(name for name in BOUNDS if name in sample)} to keep packed sequences apart, "
             "but their sizes vary between batches: turn off packing and padding_free"
         )
+
+
+def without_bounds(recording: Recording) -> Recording:
+    """Return a recording without the `BOUNDS` fields."""
     updates = []
     for update in recording.updates:
         batches = tuple(replace(batch, fields=drop_bounds(batch.fields)) for batch in update.batches)
