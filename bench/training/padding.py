@@ -43,7 +43,7 @@ CASES = (
 FITTED = (64, 512, 2048)
 LIMITS = {"one": ProgramLimit.PRIVATE, "several": ProgramLimit.NONE}
 """How to get rows of one length, and of several."""
-TIMED_CASE, TIMED_UPDATES, SHRINKING = CASES[1], 25, 30
+TIMED_CASE, TIMED_UPDATES, SHRINKING = CASES[1], 10, 30
 """The first updates of this case are timed, on a model with so many times fewer layers and tokens in its vocabulary."""
 
 
