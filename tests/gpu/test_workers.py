@@ -50,7 +50,7 @@ from solvent.version import VERSION
 from tests.gpu.stand_in import StandIn
 from tests.ml.exact.gpu_steps import get_schedule
 from tests.ml.workers.deep_steps import build_deep_program
-from tests.scenarios.market import BOND, SUBMITTER, Market
+from tests.scenarios.market import BOND, SUBMITTER, Market, support_own_runtime
 from tests.scenarios.tiny import STEPS, tiny_task
 from tests.support.chain import account
 
@@ -58,7 +58,8 @@ SOLVER = account("//Solver1")
 
 
 @pytest.fixture
-def market(tmp_path: Path, gpu: StandIn) -> Market:
+def market(tmp_path: Path, gpu: StandIn, monkeypatch: pytest.MonkeyPatch) -> Market:
+    support_own_runtime(monkeypatch)
     return Market(tmp_path)
 
 
