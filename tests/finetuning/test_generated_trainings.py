@@ -46,7 +46,7 @@ TRAPS = {
     "step counts": (Recipe(seed=3, head="routed", optimizer="radam", rows="short_last"), Finding.SAME),
     "a term that starts at 0": (LATE_HINGE, Finding.SAME),
     "a term that is 0 at both ends": (Recipe.draw(2307), Finding.SAME),
-    "padding that hides a second cause": (Recipe.draw(2551), Finding.NOTED),
+    "padding that hides a second cause": (Recipe.draw(2551), Finding.SAME),
     "the scheduler": (Recipe(schedule="exponential", interval="epoch", says_interval=False), Finding.NOTED),
     "a schedule that ends early": (Recipe.draw(1127), Finding.REFUSED),
 }
@@ -82,10 +82,11 @@ def test_a_training_without_a_network_ends_as_on_a_market(loop: str, notebook: N
     recipe = Recipe(loop=loop, layers=("conv",), optimizer="adamw", lengths="ragged").normalised()
     local = train_with_solvent(recipe)
     script = Script(recipe)
-    script.train_with(partial(solvent.train, accept="padding", **notebook.terms))
+    script.train_with(partial(solvent.train, **notebook.terms))
 
     torch.testing.assert_close(script.read_state(), local.state, rtol=0, atol=0)
-    assert verdicts.find_causes(capsys.readouterr().out) == verdicts.find_causes(local.calls[0].before) == ["padding"]
+    assert verdicts.find_causes(capsys.readouterr().out) == verdicts.find_causes(local.calls[0].before) == []
+    assert "a step program for each of their" in " ".join(local.calls[0].before.split())
 
 
 # -- The generator itself ---------------------------------------------------------------------------------------------

@@ -21,8 +21,10 @@ from unittest import mock
 import numpy as np
 
 import solvent
+from solvent.formats.step_programs import map_steps
 from solvent.ml.submitter import Submitter
 from solvent.ml.submitter.plan import ONLY_VARIANT, Single
+from solvent.ml.submitter.pricing import program_limits
 from solvent.ml.submitter.tasks.results import Trained
 from solvent.ml.submitter.train_call import backend as network_backend
 from solvent.ml.submitter.train_call import budget_check, paid_training
@@ -32,9 +34,11 @@ from solvent.ml.training.checkpoints.metric_log import select_reports
 from solvent.ml.training.compiler_version import CURRENT
 from solvent.ml.training.differences import Kind
 from solvent.ml.training.local import run_locally
-from solvent.runtime.codec import encode, replace
+from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
-from solvent.runtime.vm.check import decode_program
+from solvent.runtime.pallets.system import RULES_VERSION
+from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.program import Program
 from tests.finetuning.trainings.recipes import HELD_CONSTANT, Recipe
 from tests.finetuning.trainings.scripts import Script, State
 
@@ -102,6 +106,7 @@ def _call_train(recipe: Recipe, calls: list[Call], *arguments: Any, **options: A
         stack.enter_context(redirect_stderr(output))
         stack.enter_context(warnings.catch_warnings(action="always"))
         stack.enter_context(mock.patch("warnings.showwarning", lambda message, *_: print(message, file=output)))
+        stack.enter_context(mock.patch.object(program_limits, "require_task_runtime", return_value=RULES_VERSION))
         stack.enter_context(mock.patch.object(network_backend, "open_run", network.open))
         for module in (paid_training, paid_parts):
             stack.enter_context(mock.patch.object(module, "follow_round", network.follow))
@@ -162,7 +167,7 @@ class _Network:
         bundle = run.builder.bundle
         executed = bundle
         if self._recipe.randomness in HELD_CONSTANT:
-            program = _hold_draws(bundle.record.train, self._recipe.quantile)
+            program = map_steps(bundle.record.train, partial(_hold_draws, self._recipe.quantile))
             executed = Bundle(bundle.folder, replace(bundle.record, train=program))
 
         def note_loss(step: int, metrics: Any) -> None:
@@ -173,9 +178,9 @@ class _Network:
         return Trained(root, state, bundle)
 
 
-def _hold_draws(encoded: bytes, quantile: float) -> bytes:
+def _hold_draws(quantile: float, checked: CheckedProgram) -> Program:
     """Return a program in which the range of each uniform draw is narrowed to one quantile."""
-    program = decode_program(encoded)
+    program = checked.program
     nodes = list(program.nodes)
     for index, node in enumerate(nodes):
         if node.op == "uniform":
@@ -183,4 +188,4 @@ def _hold_draws(encoded: bytes, quantile: float) -> bytes:
             low, high = np.array([low_bits, high_bits], np.uint32).view(np.float32)
             bits = int(np.float32(low + quantile * (high - low)).view(np.uint32))
             nodes[index] = replace(node, attributes=(stream, bits, bits, *shape))
-    return encode(replace(program, nodes=tuple(nodes)))
+    return replace(program, nodes=tuple(nodes))
