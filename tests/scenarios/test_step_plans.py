@@ -38,12 +38,12 @@ def market(tmp_path: Path) -> Market:
 
 
 def submit(market: Market, plan: TinyPlan, recompute: bool = False, readers: tuple[str, ...] = ()) -> bytes:
-    order = build_order(Rules.of(system.RULES_VERSION), market.state, SUBMITTER, plan, {}, readers)
+    options = tasks.Options(recompute=recompute)
+    order = build_order(Rules.of(system.RULES_VERSION), market.state, SUBMITTER, plan, {}, readers, options)
     for blob in order.blobs:
         market.chain.put_blob(blob, secret_key_of(SUBMITTER))
-    submission, *placement = order.calls
     session = market.session(SUBMITTER, "submitter")
-    for call in (*plan.list_calls(recompute, submission if readers else None), *placement):
+    for call in order.calls:
         session.call("tasks", call)
     return order.task
 

@@ -28,7 +28,7 @@ class TinyPlan(TinyTask):
     def id(self) -> bytes:
         return tasks.compute_task_id(self.spec)
 
-    def list_calls(self, recompute: bool = False, private: tasks.SubmitFor | None = None) -> list[Record]:
+    def list_calls(self) -> list[Record]:
         """Return the calls that submit the task, each of which needs an extrinsic of its own."""
         assert self.steps.plan is not None
         first, *others = map(program_bytes, self.steps.programs)
@@ -36,12 +36,9 @@ class TinyPlan(TinyTask):
         counted = tasks.SubmitCounted(
             tasks.Submit(encode(self.spec), first, init, ()), bound_distinct(first) + bound_distinct(init)
         )
-        options = tasks.Options(recompute=recompute)
         return [
-            *(tasks.StoreProgram(program, bound_distinct(program), recompute) for program in others),
-            tasks.SubmitWithPlan(
-                private or counted, options, tasks.Requirements(), self.steps.plan, omits_frozen=False
-            ),
+            *(tasks.StoreProgram(program, bound_distinct(program), recompute=False) for program in others),
+            tasks.SubmitWithPlan(counted, tasks.NO_OPTIONS, tasks.NO_REQUIREMENTS, self.steps.plan, omits_frozen=False),
         ]
 
     def compute_final_root(self) -> bytes:
