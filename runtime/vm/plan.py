@@ -11,11 +11,10 @@ from dataclasses import dataclass
 from functools import cached_property
 from itertools import accumulate, pairwise
 
-from solvent.runtime.codec import Hash, Record, decode, encode, replace
+from solvent.runtime.codec import Hash, Record, decode, encode
 from solvent.runtime.errors import CodecError, ProgramError
 from solvent.runtime.trees import hash_tagged
-from solvent.runtime.vm.check import CheckedProgram, check_job
-from solvent.runtime.vm.job import Job
+from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.operator_base import require
 from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES
 
@@ -165,10 +164,3 @@ def join_programs(programs: Sequence[CheckedProgram], order: bytes) -> StepProgr
     validate_plan(StepPlan(programs=tuple(program.root for program in programs), order=order))
     require_one_interface([describe_interface(program) for program in programs])
     return StepPrograms(tuple(programs), order)
-
-
-def check_steps_job(steps: StepPrograms, job: Job) -> None:
-    """Check that a job names these step programs, and supplies what they read. Raises `ProgramError`."""
-    require(job.program == steps.root, "the job is about another program")
-    for program in steps.programs:
-        check_job(program, replace(job, program=program.root))

@@ -11,15 +11,12 @@ from hypothesis import strategies as st
 
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import ProgramError
-from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.programs import check_steps
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.plan import (
     MAX_ORDER,
     PackedPlan,
     StepPlan,
-    StepPrograms,
-    check_steps_job,
     compute_plan_root,
     count_runs,
     hash_interface,
@@ -29,7 +26,7 @@ from solvent.runtime.vm.plan import (
     validate_plan,
 )
 from solvent.runtime.vm.program import Input, Named, Node, Program
-from tests.runtime.market.plans import CHEAP, ORDER, PLANNED, PROGRAMS, STEPS
+from tests.runtime.market.plans import CHEAP, ORDER, PROGRAMS, STEPS
 
 ROOTS = tuple(bytes([number]) * 32 for number in range(9))
 PACKED = encode(PackedPlan(tuple(map(encode, PROGRAMS)), ORDER))
@@ -99,15 +96,6 @@ def test_programs_that_differ_in_what_they_share_do_not_join(other: Program) -> 
     assert hash_interface(first) != hash_interface(second)
     with pytest.raises(ProgramError, match="program 1 of the plan differs"):
         join_programs([first, second], b"\0\1")
-
-
-def test_a_job_must_name_the_plan_and_supply_what_it_reads() -> None:
-    job = tasks.segment_job(PLANNED, ROOTS, 1)
-    check_steps_job(STEPS, job)
-    with pytest.raises(ProgramError, match="another program"):
-        check_steps_job(StepPrograms((STEPS.first,)), job)
-    with pytest.raises(ProgramError, match="no such step scalar"):
-        check_steps_job(STEPS, replace(job, scalar_names=()))
 
 
 @given(st.integers(0, len(PACKED)), st.integers(0, 3), st.binary(max_size=3))
