@@ -24,6 +24,7 @@ from solvent.runtime.releases.versions import as_of
 from solvent.runtime.vm import schedule
 from solvent.runtime.vm.check import check_program, decode_program
 from solvent.runtime.vm.gas import NODE_OVERHEAD, recomputation_time
+from solvent.runtime.vm.plan import MAX_ORDER, StepPlan
 from solvent.runtime.vm.program import (
     MAX_EXACT_INPUTS,
     MAX_EXACT_NODES,
@@ -179,9 +180,11 @@ def test_the_chain_bounds_what_the_schedule_of_a_deep_program_takes(monkeypatch:
 # --- later calls
 
 
-def test_a_move_about_any_program_weighs_at_most_20_ms() -> None:
+def test_a_move_about_any_program_weighs_at_most_20_ms_or_50_with_a_plan() -> None:
     loading = CALLS["tasks.program.byte"] * (MAX_EXACT_PROGRAM_BYTES + programs.MAX_INDEX_BYTES)
     assert compute_extrinsic_weight(MAX_MOVE_BYTES, CALLS["disputes.play"] + loading) <= 20_000_000
+    with_plan = 2 * loading + programs.weigh_plan(StepPlan(programs=(), order=bytes(MAX_ORDER)))
+    assert compute_extrinsic_weight(MAX_MOVE_BYTES, CALLS["disputes.play"] + with_plan) <= 50_000_000
 
 
 @pytest.mark.extended
