@@ -12,6 +12,7 @@ from solvent.runtime.commitments import state_tree
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks.frozen import locate_frozen
 from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.plan import join_programs
 from solvent.runtime.vm.program import Input, Named, Node, Program
 from tests.runtime.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market, submission
 
@@ -86,6 +87,19 @@ def test_only_workers_of_version_7_are_drawn() -> None:
     market.author(*[(who, workers.Declare(role, system.RULES_VERSION)) for who, role in new])
     market.to_settled()
     assert [market.solver, *sorted(market.auditors())] == [who for who, _ in new]
+
+
+def test_a_plan_can_leave_frozen_tensors_out_and_still_needs_workers_of_version_8() -> None:
+    other = replace(TRAINING, nodes=(*TRAINING.nodes, Node("neg", (), (7,))), state=(Named("base", 1), Named("w", 8)))
+    steps = join_programs([check_program(TRAINING), check_program(other)], b"\0\1")
+    assert steps.plan is not None
+    spec = replace(FROZEN_SPEC, program=steps.root)
+    call = with_frozen(tasks.Submit(encode(spec), encode(TRAINING), encode(INIT), (BASE, ADAPTER)))
+    market = Market(solvers=0, verifiers=0, spec=spec)
+    market.submit(SUBMITTER, tasks.StoreProgram(encode(other), len(other.nodes), recompute=False))
+    market.submit(SUBMITTER, tasks.SubmitWithPlan(call.submission, call.options, call.requirements, steps.plan, True))
+    assert tasks.FROZEN.get(market.state, market.task) == (BASE, b"")
+    assert tasks.required_version_of(market.state, market.task) == tasks.PLANS_SINCE
 
 
 def test_a_task_that_would_gain_nothing_is_refused() -> None:
