@@ -15,6 +15,7 @@ from tests.finetuning.claims import own_chain, verdicts
 from tests.finetuning.claims.cases import (
     CYCLE,
     INPUT_EDITS,
+    REMOVED_OF_PLANS,
     SEEDS_PER_WORLD,
     START_EDITS,
     STRIPPED,
@@ -76,6 +77,14 @@ def list_faults(lab: Lab, seeds: range) -> list[str]:
 def test_nothing_untrue_is_reported_about_a_folder(lab: Lab, name: str) -> None:
     first = WORLDS.index(SAMPLED[name]) * SEEDS_PER_WORLD
     assert list_faults(lab, range(first, first + SEEDS_PER_WORLD)) == []
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("removed", REMOVED_OF_PLANS)
+def test_hiding_a_plans_program_confirms_no_more(lab: Lab, removed: str) -> None:
+    case = Case("plan", "swapped program", removed=removed, options=Options("training", replay="all"))
+    judgement = judge(lab, case)
+    assert (judgement.output.code, judgement.faults) == (verdicts.UNCONFIRMED, [])
 
 
 @pytest.mark.slow
