@@ -40,6 +40,8 @@ from solvent.ml.submitter.tasks import settled_audits
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
+from solvent.ml.workers import registration
+from solvent.ml.workers.inputs import task_inputs
 from solvent.ml.workloads import shards
 from solvent.runtime.codec import encode
 from solvent.runtime.executive import Failure
@@ -121,6 +123,8 @@ def test_a_run_that_is_killed_after_every_write_and_call_pays_once_for_the_same_
 def test_a_killed_run_stores_each_step_program_once(
     name: str, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    for module in (registration, task_inputs):  # these workers support the chain's runtime even before its release
+        monkeypatch.setattr(module, "worker_version", lambda version: version)
     client = assert_survives_kills(name, False, compiled, tmp_path, monkeypatch)
     assert client.items(tasks.PLANS)
 

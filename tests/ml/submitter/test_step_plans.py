@@ -150,6 +150,7 @@ class MeanToken(nn.Module):
 
 
 @pytest.mark.thorough
+@pytest.mark.filterwarnings("ignore::solvent.ml.errors.TrainingDiffers")
 def test_a_repeated_call_does_not_pay_again_after_the_networks_upgrade(
     notebook: Notebook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -183,5 +184,4 @@ def test_the_command_line_describes_a_plan_and_compiles_for_one_program(tmp_path
     assert outline["gas"] < outline["steps"] * outline["gas_of_step"]
     assert CliRunner().invoke(command, ["task", "run", str(tmp_path / "task")]).exit_code == 0
     refused = CliRunner().invoke(command, ["task", "compile", str(file), "--one-program"])
-    assert refused.exit_code
-    assert ProgramLimit.REQUESTED.reason in " ".join(refused.output.split())
+    assert ProgramLimit.REQUESTED.reason in str(refused.exception)

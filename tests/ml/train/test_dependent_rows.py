@@ -96,7 +96,7 @@ def test_a_short_batch_trains_as_in_pytorch_with_the_same_bits_locally_and_on_a_
     paid = build()
     backend.train(*paid, epochs=EPOCHS, certify=tmp_path / "model")
     assert_as_in_pytorch(paid.model, build())
-    backend.assert_certifies(tmp_path / "model", paid.model)
+    assert backend.verify(tmp_path / "model").ok
 
     for keywords in ({"local": True}, {}):  # the second call finds the paid task
         again = build()
