@@ -542,7 +542,7 @@ WITHOUT_OPTIONS = {
     ),
     "padding": (
         "training.padding",
-        "Compare the gas of fine-tuning on chats with that of dynamically padded batches.\n\n"
+        "Compare the cost of fine-tuning on chats: padded, and packed into one length or several.\n\n"
         "It needs transformers and peft.",
     ),
     "workloads": (

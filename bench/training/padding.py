@@ -155,8 +155,8 @@ def compare_gas(name: str, cases: Sequence[tuple[str, int, int]], progress: Prog
         case = (distribution, f"{lengths.max():,}", f"{size} x {EFFECTIVE_BATCH // size}")
         shown = (f"{ratio:.2f}" for ratio in ratios.values())
         rows.append((*case, *shown, str(several.programs), f"{several.padding:.0%}"))
-    columns = ("chats", ">longest", ">rows x micro-batches", ">padded to the longest", ">one length", ">several")
-    columns += (">several / one", ">lengths", ">padding")
+    of_case = ("chats", ">longest", ">rows x micro-batches")
+    columns = (*of_case, ">padded to the longest", ">one length", ">several", ">several / one", ">lengths", ">padding")
     return figures, Table(f"Gas relative to dynamic padding: Llama {name} with LoRA", columns, tuple(rows))
 
 
@@ -180,7 +180,7 @@ def compare_time(name: str, updates: int, progress: Progress) -> tuple[dict[str,
     """Train with one length and with several, and compare their CPU time."""
     figures = {}
     for kind, limit in LIMITS.items():
-        progress(f"timing {updates} updates with {kind} of the lengths")
+        progress(f"timing {updates} updates (lengths: {kind})")
         figures[kind] = time_training(name, updates, limit)
     one = figures["one"]
     rows = []
