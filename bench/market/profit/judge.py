@@ -35,6 +35,7 @@ from solvent.runtime.pallets.tasks import TOLERANT, reservation_of
 
 WORK_PAYMENTS = ("solver", "verifier", "audit_repaid")
 """Payments for work."""
+UNREWARDED_BETS = "its bets won nothing, since the verifiers fell silent"
 
 
 class Rival(NamedTuple):
@@ -72,6 +73,8 @@ class Judge:
         self._demanders: dict[tuple[bytes, int], str] = {}
         self._delivery_prices = 0
         self._causes: dict[str, str] = {}
+        self._unrewarded = Counter[str]()
+        """Name -> the bets that it has won without a reward."""
         self._ballots = Counter[bytes]()
         self._stakes = Counter[str]()
         self._draws: list[Draw] = []
@@ -139,6 +142,8 @@ class Judge:
         elif kind == "WitnessStood":
             won = event.share * sum(winner in self.world.accounts for winner in event.winners)
             self._sums["earned" if event.task in self.honest_tasks else "collected"] += won
+        elif kind == "WitnessRefuted" and not event.share:
+            self._unrewarded.update(map(self._name, event.challengers))
         elif kind == "BallotCast" and event.voter in self.world.accounts:
             self._ballots[event.voter] = max(self._ballots[event.voter], event.amount)
         elif kind == "CouncilElected":
@@ -290,7 +295,9 @@ class Judge:
             fees = self._fees.paid[name]
             loss = self._earnings[name] - fees - change[name]
             if loss > SLACK:
-                yield Fault(POORER, world.roles[name], loss, self._causes.get(name, ""))
+                # The search keeps one finding for each cause, so this known cost must not hide a lost bond.
+                cause = UNREWARDED_BETS if loss <= SLACK * self._unrewarded[name] else self._causes.get(name, "")
+                yield Fault(POORER, world.roles[name], loss, cause)
         for (task, name), worth in self._unpaid.items():
             if name in workers and worth > SLACK and name not in self._causes:
                 yield Fault(UNPAID, world.roles[name], worth, f"the task is {self.market.task(task).status}")

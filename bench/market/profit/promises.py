@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from solvent.bench.market.profit.draws import Draw
 from solvent.bench.market.profit.findings import ESCAPED, KEEPS_STAKE, NARROW, SLACK, UNDETERRED, UNRECORDED, Fault
-from solvent.bench.market.profit.world import Promise, World
+from solvent.bench.market.profit.world import WEEK_SINCE, Promise, World
 from solvent.runtime.pallets import proofs, tasks, workers
 
 MIN_CHANCE = 1e-3
@@ -57,12 +57,17 @@ class PromiseCheck:
             self._note_odds(event.task)
         elif kind == "WindowOpened":
             self._note_audits(FalseProof(event.task, self.market.task(event.task).solver), True, colluding)
-        elif kind in ("ClaimRefuted", "StateWithheld"):
+        elif kind in ("ClaimRefuted", "StateWithheld") and not self._is_undelivered_model(event):
             solver = getattr(event, "solver", None) or self.market.task(event.task).solver
             self._caught.add(FalseProof(event.task, solver))
         elif kind == "ProofVoided" and event.solver in self.world.accounts:
             self._note_audits(FalseProof(event.task, event.solver), False, colluding)
             self._note_loss(event)
+
+    def _is_undelivered_model(self, event: Any) -> bool:
+        """Return whether a proof fails only because its model never came. Nobody has audited it, so it costs a fine."""
+        is_model = event.segment == tasks.segment_count(self.market.task(event.task).spec)
+        return is_model and self._pools.get(event.task) is None and self.world.rules.version >= WEEK_SINCE
 
     def _note_odds(self, task: bytes) -> None:
         """Check that a single false segment loses on average by the estimate's own odds, if it is worth as much as the

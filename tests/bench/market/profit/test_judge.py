@@ -11,7 +11,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.profit.findings import POORER, SLACK, UNDETERRED, Fault
 from solvent.bench.market.profit.game import Game
-from solvent.bench.market.profit.judge import Rival
+from solvent.bench.market.profit.judge import UNREWARDED_BETS, Rival
 from solvent.bench.market.profit.promises import PromiseCheck
 from solvent.bench.market.profit.strategies import SKIPPING, Setting, Strategy, Tactic
 from solvent.bench.market.profit.world import WHISTLEBLOWER, Promise
@@ -137,3 +137,24 @@ def test_only_a_private_audit_leaves_out_a_rival_for_half_of_its_bond() -> None:
     assert not rival.can_back_job(901, is_private_audit=False)
     assert rival.can_back_job(400, is_private_audit=True)
     assert not rival.can_back_job(401, is_private_audit=True)
+
+
+@pytest.mark.thorough
+@pytest.mark.extended
+def test_a_solver_that_never_delivers_its_model_is_not_taken_for_caught() -> None:
+    setting = CHEATING_SOLVER._replace(preset="testnet")
+    game = build_game(setting, "no model", "no training")
+    outcome = game.play()
+    assert "StateWithheld" in game.seen
+    assert not outcome.faults
+    assert outcome.gain < 0
+
+
+@pytest.mark.thorough
+@pytest.mark.extended
+def test_bets_against_verifiers_that_fall_silent_are_a_loss_with_its_own_cause() -> None:
+    setting = Setting("dev", own_tasks=("exact",) * 3, verifiers=2, roles=("solver", "verifier", "holder"), accounts=4)
+    setting = setting._replace(percent=10, undercuts=True, holder_bond=100, outage=True, segments=2, audits=1)
+    setting = setting._replace(balance=0.1, proxies=True, honest_verifiers=12, odd_funds=True)
+    (fault,) = build_game(setting, "half of the replays", seed=2555452450).play().faults
+    assert (fault.kind, fault.who, fault.detail) == (POORER, "whistleblower", UNREWARDED_BETS)
