@@ -16,12 +16,22 @@ Compiled = TypeVar("Compiled")
 
 
 def infer_limit(verified: Verified, task: SettledTask) -> ProgramLimit:
-    """Return a limit under which a task's script gives that task. No certificate states the one that it had."""
+    """Return a limit under which a task's file gives that task. No certificate states the one that it had.
+
+    Even a local task may have been compiled for one program, by ``task compile --one-program``.
+    """
+    return _get_widest(task) if task.spec.program in verified.certified.plans else ProgramLimit.OLD_RUNTIME
+
+
+def infer_call_limit(verified: Verified, task: SettledTask) -> ProgramLimit:
+    """Do as `infer_limit` for a script's calls of `solvent.train`. A local one is never limited to one program."""
     environment = read_environment(verified.folder, task.id)
     is_todays = environment is not None and environment.compiler == compiler_version.CURRENT
-    if task.spec.program in verified.certified.plans or (task.is_local and is_todays):
-        return ProgramLimit.PRIVATE if task.is_private else ProgramLimit.NONE
-    return ProgramLimit.OLD_RUNTIME
+    return _get_widest(task) if task.is_local and is_todays else infer_limit(verified, task)
+
+
+def _get_widest(task: SettledTask) -> ProgramLimit:
+    return ProgramLimit.PRIVATE if task.is_private else ProgramLimit.NONE
 
 
 def compile_limited(limit: ProgramLimit, compile_training: Callable[[], Compiled]) -> Compiled:

@@ -29,7 +29,7 @@ from solvent.ml.certificates.folder_tensors import map_model
 from solvent.ml.certificates.inputs import compare_training, object_to_seed, read_base
 from solvent.ml.certificates.parts import cut_inputs_of, keeps_seeds, list_parts, list_steps
 from solvent.ml.certificates.program_comparison import depends_on_seed
-from solvent.ml.certificates.program_limits import compile_limited, infer_limit
+from solvent.ml.certificates.program_limits import compile_limited, infer_call_limit
 from solvent.ml.certificates.reader_inputs import Options
 from solvent.ml.certificates.scripts.call import ScriptCall, get_model
 from solvent.ml.certificates.start_comparison import as_submitted, drew_by_default, has_reinitialized
@@ -154,7 +154,7 @@ class TrainingMatcher:
         else:
             parts = self._trainings[earlier.attempt.calls if earlier else 0]
         record_call = partial(ScriptCall, arguments, is_trained, follows_stream=not self._drew_by_default)
-        call = compile_limited(infer_limit(self._verified, parts[0]), record_call)
+        call = compile_limited(infer_call_limit(self._verified, parts[0]), record_call)
         self._trained.add(model)
         folder = self._scratch / f"call-{len(self.bundles) + 1}"
         if self.final or not self._trainings:

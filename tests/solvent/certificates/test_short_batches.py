@@ -10,12 +10,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
 from solvent.certificates.collecting import collect_evidence
 from solvent.certificates.records import verify_evidence
 from solvent.certificates.statement import CERTIFICATE_FILE, LOCAL_PLAN_PREDICATE_TYPE, PLAN_PREDICATE_TYPE
 from solvent.cli.processes import solvent_command
+from solvent.cli.root import solvent as command_line
 from solvent.ml.certificates.diff.folders import compare_folders
+from solvent.ml.certificates.program_comparison import PADDED
 from solvent.runtime.pallets import tasks
 from tests.compat.builds import Build
 from tests.solvent.certificates.chains import prune_settled, shorten_retention
@@ -41,6 +44,24 @@ TERMS = {"epochs": 2, "compare": False, "certify": "model", "include_data": True
 solvent.train(model, nn.CrossEntropyLoss(), optimizer, DataLoader(rows, batch_size=4), local=True, **TERMS)
 """
 ON_CHAIN = LOCAL.replace("local=True", "budget=50")
+TWO_LENGTHS = """
+import torch
+from torch import nn
+from torch.utils.data import DataLoader
+
+class MeanToken(nn.Embedding):
+    def forward(self, input_ids):
+        return super().forward(input_ids).mean(1)
+
+torch.manual_seed(0)
+DATA = DataLoader([(torch.randint(1, 5, (4, length)), torch.randint(2, (4,))) for length in (3, 2, 3)], None)
+STEPS = 3
+
+def build():
+    model = MeanToken(5, 2)
+    return model, nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), 0.1)
+"""
+"""A task file that gets a program for each length if it can, and else padding."""
 
 
 @pytest.fixture(autouse=True)
@@ -90,6 +111,20 @@ def test_a_script_with_a_short_batch_refutes_a_training_without_it() -> None:
     for environment in FOLDER.glob("reproduce/inputs/environment-*"):  # it may then be of a network with one program
         environment.unlink()
     assert "the data is not what the task was trained on" in check(LOCAL)["error"]
+
+
+@pytest.mark.thorough
+def test_a_task_file_confirms_a_local_run_of_what_it_compiles_to_for_one_program() -> None:
+    SCRIPT.write_text(TWO_LENGTHS)
+    for arguments in (
+        ["compile", str(SCRIPT), "--one-program", "--out", "compiled"],
+        ["run", "compiled", "--accept", "padding", "--certify", str(FOLDER), "--include-data"],
+    ):
+        result = CliRunner().invoke(command_line, ["task", *arguments])
+        assert result.exit_code == 0, result.output
+    document = check(TWO_LENGTHS)
+    assert document["ok"], document
+    assert PADDED in json.dumps(document)
 
 
 @pytest.mark.thorough
