@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
@@ -11,7 +10,7 @@ from solvent.ml.submitter.errors import InvalidRequest, UnsupportedRuntime
 from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.ml.submitter.request import Request
 from solvent.ml.training.program_limit import ProgramLimit
-from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets import system, tasks
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -23,10 +22,13 @@ def choose_limit(client: Client, request: Request) -> ProgramLimit:
     """Return the limit under which a training is compiled for a request on the client's network."""
     if request.mode != tasks.EXACT:
         return ProgramLimit.TOLERANT
-    with suppress(UnsupportedRuntime):  # pricing reports that, and a paid result can still be loaded
-        if require_task_runtime(client) >= tasks.PLANS_SINCE:
-            return ProgramLimit.PRIVATE if request.readers else ProgramLimit.NONE
-    return ProgramLimit.OLD_RUNTIME
+    try:
+        version = require_task_runtime(client)
+    except UnsupportedRuntime:  # pricing reports that, and a paid result can still be loaded
+        version = client.read(system.RUNTIME_VERSION)
+    if version < tasks.PLANS_SINCE:
+        return ProgramLimit.OLD_RUNTIME
+    return ProgramLimit.PRIVATE if request.readers else ProgramLimit.NONE
 
 
 def require_within_limit(bundle: Bundle, limit: ProgramLimit) -> None:

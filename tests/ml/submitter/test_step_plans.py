@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -30,6 +31,7 @@ from solvent.ml.training.bundle import COMPARISON_FILE, Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.program_limit import ProgramLimit, TooManyShapes
 from solvent.runtime.pallets import balances, system, tasks
+from solvent.runtime.parameters import PRESETS
 from tests.ml.submitter.honest_market import SHORT_BATCHES
 from tests.scenarios.market import SUBMITTER
 from tests.support.backends import Backend
@@ -136,6 +138,16 @@ def test_a_call_on_runtime_7_refuses_a_short_batch_that_it_cannot_train(
         with pytest.raises(TooManyShapes, match="this network's runtime"):
             solvent.train(*script["build"](), script["DATA"], epochs=2, **notebook.terms)
         assert not notebook.tasks
+
+
+@pytest.mark.parametrize(("version", "limit"), [(6, ProgramLimit.OLD_RUNTIME), (99, ProgramLimit.NONE)])
+def test_a_runtime_on_which_nothing_can_be_submitted_keeps_its_limit_so_that_paid_tasks_are_found(
+    version: int, limit: ProgramLimit
+) -> None:
+    parameters = PRESETS["testnet"]
+    stored = {system.RUNTIME_VERSION: version, system.NUMBER: 10, system.PARAMETERS: parameters}
+    client: Any = SimpleNamespace(read=stored.get, call=lambda _: {"version": version, "upgrades": []})
+    assert program_limits.choose_limit(client, REQUEST) is limit
 
 
 class MeanToken(nn.Module):
