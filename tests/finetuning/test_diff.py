@@ -13,6 +13,7 @@ from transformers import LlamaConfig, LlamaForCausalLM, Trainer, TrainingArgumen
 
 import solvent
 from solvent.certificates.verifying import verify_unanchored
+from solvent.ml.capture.batches import packing
 from solvent.ml.certificates.diff.folders import compare_folders
 from solvent.ml.certificates.diff.samples import is_packed
 from solvent.ml.certificates.diff.trainings import list_trainings
@@ -134,3 +135,12 @@ def test_a_trainers_arguments_are_named(is_ragged: bool) -> None:
         "4 in A, 2 in B" if is_ragged else "2 in A, 1 in B"
     )
     assert not causes.keys() & {"learning rates", "steps", "program"}, causes
+
+
+def test_rows_of_several_lengths_have_only_the_users_samples(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(packing, "LAYER_GAS", 0)
+    monkeypatch.setattr(packing, "CHECKED_STEPS", 0)
+    folder = finetune("packed", is_ragged=True, per_device_train_batch_size=1, gradient_accumulation_steps=1)
+    (training,) = list_trainings(verify_unanchored(folder))
+    assert len(training.programs) > 1
+    assert len(training.samples) == 16

@@ -32,10 +32,14 @@ class StepShape:
 
 
 def extend(array: Array, shape: Shape) -> Array:
-    """Return a batch's field at the size in which it is stored. Its rows repeat, since shards draw from all of them."""
+    """Return a batch's field at the size in which it is stored. Its rows repeat, since shards draw from all of them.
+
+    Its least value fills each row. So whatever reads whole samples finds no token that the model rejects, and no
+    further label in a packed row.
+    """
     if array.shape == shape:
         return array
-    extended = np.zeros(shape, array.dtype)
+    extended = np.full(shape, array.min() if array.size else 0, array.dtype)
     kept = [slice(size) for size in array.shape[1:]]
     extended[:, *kept] = array[np.arange(shape[0]) % len(array)]
     return extended

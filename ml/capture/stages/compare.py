@@ -117,7 +117,7 @@ def _compare_own_loop(compilation: Compilation, unpadded: CapturedTask | None = 
 
 
 def _take_own_samples(compilation: Compilation) -> Dataset:
-    """Return samples for a compilation's step. Those of another shape's batches would be cut, or filled with zeros."""
+    """Return samples for a compilation's step. Those of another shape's batches would be cut, or extended."""
     order = compilation.step_order
     if compilation.shape is None or order is None:
         return compilation.train

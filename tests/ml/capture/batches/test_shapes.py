@@ -250,6 +250,16 @@ def test_batches_keep_their_lengths_if_padding_changes_the_loss(tmp_path: Path) 
     assert (len(bundle.programs.programs), list(bundle.refusals), bundle.shows_lengths) == (3, [], True)
 
 
+@pytest.mark.extended
+def test_a_shorter_batch_is_stored_with_no_token_that_the_model_rejects(tmp_path: Path) -> None:
+    model = MeanToken()
+    model.embed.register_forward_pre_hook(lambda _, inputs: inputs[0] - 1)  # the tokens count from 1
+    updates = [[(batch, 1.0)] for batch in list_texts((4, 3), (4, 2))]
+    train_alike(
+        model, lambda model, batch: cross_entropy(model(batch["input_ids"]), batch["labels"]), updates, tmp_path
+    )
+
+
 @pytest.mark.parametrize(("length", "is_scored"), [(3, True), (2, False), (5, False)])
 def test_held_out_samples_are_not_scored_with_padding_that_changes_the_outputs(length: int, is_scored: bool) -> None:
     config = describe_texts(list_texts((4, 3), (4, 2)), validation=DataLoader(list_texts((4, length)), None))
