@@ -52,7 +52,7 @@ OUTLIERS = (
     "max_length of {advised:,} would cut at most {share:.0%} of them."
 )
 SHORT_BATCHES = (
-    "{count:,} of {total:,} batches have fewer than {size:,} rows, and other rows cannot fill them without changing "
+    "{count:,} of {total:,} batches have fewer than {size:,} rows, and filling them with other rows may change "
     "the training. So the steps have {shapes:,} shapes, but {reason}: leave short batches out with {remedy}"
 )
 SHARDS_SHUFFLE = "Shards draw their own batches from the samples that the loader gave: its order is not kept."

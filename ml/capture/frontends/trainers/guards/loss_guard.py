@@ -25,7 +25,7 @@ MAX_NAMED = 3
 TRACED_UPDATE = 2
 """The last update whose branches the tracer or the comparison with PyTorch decides about."""
 ONE_PROGRAM = (
-    "All steps run one program, so nothing may change what the loss computes: set the value before the "
+    "All steps run the same code, so nothing may change what the loss computes: set the value before the "
     "call, or make it a field of the batch, or a buffer that the step updates"
 )
 
@@ -84,7 +84,7 @@ class LossGuard:
             if not may_be_idle or not self._is_idle_branch(line, run_step):
                 raise UnsupportedTrainer(
                     f"in update {update}, {line} branches on a tensor whose value only the task has, and the traced "
-                    "steps do not: all steps run one program, so use torch.where, or remove the condition"
+                    "steps do not: all steps run the same code, so use torch.where, or remove the condition"
                 )
         return digest
 

@@ -21,7 +21,7 @@ Effects = list[tuple[str, str]]
 """What a rehearsed update has done, in order: each value with the words that name it in a refusal."""
 REPLACES = "a hook or callback replaces {names}"
 CHANGES = (
-    REPLACES + ", which changes {effect}. All steps run one program, so a wrapper may only log or time the method: "
+    REPLACES + ", which changes {effect}. All steps run the same code, so a wrapper may only log or time the method: "
     "override it in a subclass, or replace it between two calls"
 )
 
