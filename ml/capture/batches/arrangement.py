@@ -114,10 +114,6 @@ class Arrangement:
         read = [(shape.rows, *shape.lengths.get(name, stored)) for shape in self.shapes]
         return list(zip(read, counts, strict=True))
 
-    def count_positions(self, name: str) -> int:
-        """Return the elements of a field that all steps read."""
-        return sum(math.prod(shape) * count for shape, count in self.list_read_shapes(name))
-
     def is_within(self, limit: ProgramLimit) -> bool:
         """Return whether a task under this limit can have the steps' shapes."""
         return limit.allows(len(self.shapes), self.length_count)
