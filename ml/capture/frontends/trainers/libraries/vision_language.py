@@ -48,7 +48,7 @@ PROCESSOR_SETTINGS = {
 """By the field with the sizes, or by model type: what gives all images one shape."""
 FIXED_CROP = "set the processor's do_resize=True and do_center_crop=True, or a size with height and width"
 VARYING = (
-    "{model} needs shapes that depend on the data, because {difference}, but all steps run one program: give every "
+    "{model} needs shapes that depend on the data, because {difference}, but a program's are fixed: give every "
     "row the same number of images, and {setting}"
 )
 TRUNCATED = (
