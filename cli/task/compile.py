@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING, Any
 import click
 from click import option
 
+from solvent.cli.commands import Command
 from solvent.cli.output import explain, fail, print_json, print_table, say
 from solvent.cli.paths import UserPath
 from solvent.cli.task.local import capture_options
-from solvent.cli.task.options import JSON, VERBOSE, ExistingPath
+from solvent.cli.task.options import JSON, SECTIONS, VERBOSE, ExistingPath
 from solvent.cli.task.report import say_compiled
 from solvent.machine.sizes import format_size
 from solvent.ml import training
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
 
-@click.command("compile")
+@click.command("compile", cls=Command, sections=SECTIONS)
 @click.argument("file", type=ExistingPath(dir_okay=False))
 @capture_options
 @option("--out", type=UserPath(file_okay=False), help="Write the compiled task to this folder.")

@@ -30,7 +30,7 @@ from solvent.ml.workers.service.session import Session
 from solvent.ml.workers.telemetry.event_log import EventLog
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import system, workers
-from solvent.runtime.pallets.tasks import compute_footprint, compute_task_id, segment_count
+from solvent.runtime.pallets.tasks import PROGRAMS, compute_footprint, compute_task_id, segment_count
 from tests.scenarios.market import BOND, DirectChain, InlineJobs, Market
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.chain import secret_key_of
@@ -122,8 +122,8 @@ def test_kept_states_count_once_and_leave_less_space_for_other_tasks(tmp_path: P
 def session_of(folder: Path, limits: Limits) -> Session:
     """A solver on a chain that knows the tiny task's programs, and no blob at all."""
     chain = DirectChain()
-    programs = {checked.root: program_bytes(checked) for checked in (TINY.program, TINY.init_program)}
-    chain.read = lambda one, key=None, at=None: programs.get(key) if key else one.default  # type: ignore[method-assign, assignment, misc]
+    programs = {PROGRAMS.key(checked.root): program_bytes(checked) for checked in (TINY.program, TINY.init_program)}
+    chain.read = lambda one, key=None, at=None: programs.get(one.key(key)) if key else one.default  # type: ignore[method-assign, assignment, misc]
     return Session(
         chain, secret_key_of("//Solver1"), folder, EventLog("solver", stream=io.StringIO()), InlineJobs(), limits=limits
     )
