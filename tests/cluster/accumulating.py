@@ -31,7 +31,7 @@ INTERVAL = 6
 """The steps between checkpoints. Both fall within an update."""
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class CompiledTask(TinyTask):
     """A task, and the weights that its init program reads. Its spec is valid only if there are none."""
 
@@ -88,4 +88,4 @@ def compile_case(case: str = "dropout") -> CompiledTask:
         steps=STEPS,
         checkpoint_interval=INTERVAL,
     )
-    return CompiledTask(spec, train, init, Inputs(fields, inputs.table), uploaded)
+    return CompiledTask(spec, train, init, Inputs(fields, inputs.table), uploaded=uploaded)
