@@ -49,6 +49,8 @@ FIRST_VERSIONS = {
     "pallets.nonces": 2,
     "pallets.proofs.silence": 7,
     "pallets.tasks.options:weigh_options": 4,
+    "pallets.tasks.outlines": 8,
+    "pallets.tasks.programs:weigh_plan": 8,
     "pallets.tasks.programs:weigh_reading": 7,
     "pallets.tasks.silence": 7,
     "pallets.tasks.spec:Options": 4,
@@ -57,6 +59,7 @@ FIRST_VERSIONS = {
     "pallets.workers:spare_bond": 2,
     "pallets.workers.presence:find_silence": 7,
     "vm.check:Summary": 7,
+    "vm.plan": 8,
 }
 """A module or definition that version 1 lacks -> the first version that has it."""
 
