@@ -2,8 +2,7 @@
 
 For the party whose turn it is in a dispute, ``deadline <= clock + B + 7 * D * R``:
 
-- B: a week for a worker; for a third party, an hour plus the time for which the dispute has been open; the longer of
-  the two for a verifier that is replaced during the dispute;
+- B: a week for a worker; for a third party, an hour plus the time for which the dispute has been open;
 - D: the disputes about this task that the party has been in, and the reports that have accused it;
 - R: the blocks of the longest single replay of any of these disputes.
 
@@ -65,10 +64,8 @@ class DeadlineBounds:
         self.market = market
         self._parties: dict[tuple[bytes, bytes], Involvement] = {}
         """By task and account."""
-        self._openings: dict[int, int] = {}
-        """Dispute -> the clock height at which it was opened."""
-        self._third_parties: set[int] = set()
-        """The disputes that a challenger without a job has opened."""
+        self._third_parties: dict[int, int] = {}
+        """Dispute -> the clock height at which a challenger without a job opened it."""
         self._open_demands = defaultdict[bytes, set[int]](set)
         """Task -> the segments whose starts are demanded."""
 
@@ -93,16 +90,13 @@ class DeadlineBounds:
     def _note_dispute(self, state: State, event: Any) -> None:
         game = disputes.GAMES.get(state, event.dispute)
         replay = compute_longest_replay(state, event.task, game) if game else 0
-        self._openings[event.dispute] = self.market.clock
-        if not self._has_job(state, event.task, event.challenger):
-            self._third_parties.add(event.dispute)
+        has_job = workers.LOCKS.contains(state, (event.challenger, event.task))
+        if not has_job and event.challenger != self.market.task(event.task).solver:
+            self._third_parties[event.dispute] = self.market.clock
         for who in (event.challenger, event.defender):
             party = self._parties.setdefault((event.task, who), Involvement())
             party.disputes += 1
             party.longest_replay = max(party.longest_replay, replay)
-
-    def _has_job(self, state: State, task_id: bytes, who: bytes) -> bool:
-        return workers.LOCKS.contains(state, (who, task_id)) or who == self.market.task(task_id).solver
 
     def _note_accusation(self, state: State, event: Any) -> None:
         task, proof, board = proofs.require_board(state, event.task)
@@ -124,11 +118,8 @@ class DeadlineBounds:
             who = dispute.defender if dispute.waits_for == Party.DEFENDER else dispute.challenger
             limits = disputes.parameters(state)
             budget = limits.clock_blocks
-            third_party_budget = min(limits.reveal_blocks, budget) + self.market.clock - self._openings[number]
             if who == dispute.challenger and number in self._third_parties:
-                budget = third_party_budget
-            elif who == dispute.challenger and not self._has_job(state, dispute.task, who):
-                budget = max(budget, third_party_budget)
+                budget = min(limits.reveal_blocks, budget) + self.market.clock - self._third_parties[number]
             allowed = budget + self._parties[dispute.task, who].allowance
             left = dispute.deadline - self.market.clock
             if left > allowed:

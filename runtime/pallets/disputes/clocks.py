@@ -119,10 +119,9 @@ def charge_move(ctx: Context, dispute: Dispute, mover: Party) -> Dispute:
     if mover is Party.CHALLENGER:
         return replace(stopped, challenger_blocks=with_day(stopped.challenger_blocks)) if is_worker else stopped
     waited = 0 if is_worker else dispute.defender_blocks - stopped.defender_blocks
-    # A verifier that is replaced during the dispute keeps the rest of its week, and must not get that time on top.
-    third_party_limit = hour_blocks(network) + ctx.number - dispute.opened
-    challenger_blocks = max(min(stopped.challenger_blocks + waited, third_party_limit), stopped.challenger_blocks)
-    return replace(stopped, defender_blocks=with_day(stopped.defender_blocks), challenger_blocks=challenger_blocks)
+    return replace(
+        stopped, defender_blocks=with_day(stopped.defender_blocks), challenger_blocks=stopped.challenger_blocks + waited
+    )
 
 
 def stop_clock(ctx: Context, dispute: Dispute, mover: Party) -> Dispute:

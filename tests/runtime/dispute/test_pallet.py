@@ -7,9 +7,7 @@ import pytest
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.dispute.moves import MAX_MOVE_BYTES, Party, PostChunk, Reveal, Select
 from solvent.runtime.dispute.records import Reason
-from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, disputes, system
-from solvent.runtime.pallets.disputes.clocks import charge_move
 from tests.runtime.dispute.dispute_market import (
     ALICE,
     BOB,
@@ -97,16 +95,6 @@ def test_a_move_gives_a_worker_a_day_and_a_third_party_the_time_that_it_has_wait
     day = before.defender_blocks // 7
     assert before.defender_blocks + day - after.defender_blocks in (20, 21)
     assert after.challenger_blocks - before.challenger_blocks in (20, 21)
-
-
-def test_a_replaced_verifier_does_not_get_the_time_that_it_has_waited_on_top_of_its_week() -> None:
-    market = DisputeMarket(clock_blocks=600, reveal_blocks=30)
-    market.open()
-    with_week = replace(market.dispute(), challenger_blocks=600)  # as if it had been a verifier at the opening
-    state = market.state
-    ctx = Context(state, system.NUMBER.get(state) + 500, system.CLOCK.get(state) + 500, author=b"", parent_hash=b"")
-    assert charge_move(ctx, with_week, Party.DEFENDER).challenger_blocks == 600
-    assert charge_move(ctx, market.dispute(), Party.DEFENDER).challenger_blocks > 520
 
 
 @pytest.mark.extended
