@@ -32,6 +32,7 @@ from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets import groups
 from solvent.runtime.pallets.disputes import compute_delivery_price
 from solvent.runtime.pallets.tasks import TOLERANT, reservation_of
+from solvent.runtime.pallets.tasks.duties import MISSED_MOVE
 
 WORK_PAYMENTS = ("solver", "verifier", "audit_repaid")
 """Payments for work."""
@@ -142,7 +143,7 @@ class Judge:
         elif kind == "WitnessStood":
             won = event.share * sum(winner in self.world.accounts for winner in event.winners)
             self._sums["earned" if event.task in self.honest_tasks else "collected"] += won
-        elif kind == "WitnessRefuted" and not event.share:
+        elif kind == "WitnessRefuted" and event.reason == MISSED_MOVE:
             self._unrewarded.update(map(self._name, event.challengers))
         elif kind == "BallotCast" and event.voter in self.world.accounts:
             self._ballots[event.voter] = max(self._ballots[event.voter], event.amount)
