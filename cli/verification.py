@@ -13,6 +13,7 @@ from solvent.certificates.claims import (
     COMPUTATION,
     CONFIGURATION,
     TEST_ROWS,
+    TOKENS,
     TRAINING,
     WEIGHTS,
     Standing,
@@ -41,6 +42,7 @@ DOUBTED = {
     CONFIGURATION: "the model that a loader would build from its files",
     TRAINING: "its training",
     COMPUTATION: "the computation of its weights",
+    TOKENS: "the origin of its sampled tokens",
     TEST_ROWS: "the measurement on your rows",
     CARD_FILE: "its model card",
 }

@@ -8,14 +8,16 @@ from dataclasses import dataclass
 
 from solvent.certificates.evidence import InvalidCertificate, count, show_hash
 from solvent.certificates.records import Certified, SettledTask
+from solvent.certificates.tokens import validate_counter
 from solvent.certificates.validation import validate_programs
+from solvent.formats.rollouts import FOREIGN_TOKENS
 from solvent.machine.resources import available_memory
 from solvent.machine.sizes import format_size
 from solvent.ml.certificates.program_costs import count_rows, measure_lent, measure_memory
 from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.progress import stage
-from solvent.ml.training.hashing import compute_state_root
+from solvent.ml.training.hashing import compute_state_root, hash_tensors
 from solvent.ml.training.large_arrays import read_ahead
 from solvent.ml.training.replay import Inputs, StepRunner, keep_unchanged
 from solvent.ml.training.tensors import Tensors
@@ -201,6 +203,8 @@ def run_segments(replay: TaskReplay, state: Tensors, backend: Backend, on_step: 
                 if compute_state_root(_run_job(runner, job, state, lambda _: None)) != root:
                     raise CannotReplay(f"this machine gave two different results for {place}, so try another")
                 raise InvalidCertificate(f"the replay differs after {place}: the certificate has a false result")
+            if FOREIGN_TOKENS in end:  # a later task may have dropped the counter
+                validate_counter(hash_tensors({FOREIGN_TOKENS: end[FOREIGN_TOKENS]})[FOREIGN_TOKENS])
             state = end
         executor.release()
     return state

@@ -21,9 +21,11 @@ TRAINING = "training"
 """The training script, its data and its first weights."""
 COMPUTATION = "computation"
 """That the training's programs, run on its data, end in these weights."""
+TOKENS = "tokens"
+"""That the model sampled the completions on which it was trained, as in GRPO."""
 TEST_ROWS = "test rows"
 """A measurement on the reader's rows, of which the folder has no score."""
-FIRST_SUBJECTS = (WEIGHTS, CONFIGURATION, TRAINING, COMPUTATION)
+FIRST_SUBJECTS = (WEIGHTS, CONFIGURATION, TRAINING, COMPUTATION, TOKENS)
 """The subject of a score is the path of its statement, and that of uncertified scores is the card's."""
 
 
@@ -66,9 +68,9 @@ class Doubt:
 class Claim:
     """One thing that a folder says.
 
-    :ivar subject: What the claim is about. One of ``weights``, ``configuration``, ``training``, ``computation``, the
-        path of a certified score, ``README.md`` (scores that only the model card states), or ``test rows`` (a
-        measurement on your own data).
+    :ivar subject: What the claim is about. One of ``weights``, ``configuration``, ``training``, ``computation``,
+        ``tokens`` (that the model sampled its completions), the path of a certified score, ``README.md`` (scores that
+        only the model card states), or ``test rows`` (a measurement on your own data).
     :ivar standing: What it rests on.
     :ivar how: What is claimed and what was examined, in a few words.
     :ivar unconfirmed: The reasons why the claim is in doubt, such as a file that the task did not record, or a replay

@@ -8,6 +8,7 @@ from solvent.certificates.claims import COMPUTATION, CONFIGURATION, TRAINING, WE
 from solvent.certificates.evidence import count
 from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.steps import UpdateEnds, show_steps
+from solvent.certificates.tokens import STATED_TOKENS
 from solvent.certificates.weights import Weights
 from solvent.formats.evaluation_format import is_evaluation
 from solvent.formats.four_bit import find_codes
@@ -59,6 +60,8 @@ def check_certificate(certified: Certified, weights: Weights, ends: UpdateEnds) 
     if has_training(certified):
         yield _check_training(certified, ends)
         yield check_computation(certified)
+        if weights.counter is not None:
+            yield STATED_TOKENS
     else:
         yield Check(TRAINING, Standing.PUBLISHER, "none is certified; the weights were only evaluated")
 

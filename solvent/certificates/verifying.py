@@ -57,6 +57,7 @@ from solvent.certificates.statement import (
     validate_claims,
 )
 from solvent.certificates.steps import read_ends
+from solvent.certificates.tokens import validate_counter
 from solvent.certificates.trust import confirm_with_node, describe_offline_trust, read_hash, validate_origin
 from solvent.certificates.validation import ProgramBudget, verify_tasks
 from solvent.certificates.weights import (
@@ -325,6 +326,7 @@ def _verify_files(
     weights = verify_weights(path, certified, model_format)
     if not is_small:
         _validate_digest(folder, path.name, subjects)
+    validate_counter(weights.counter)
     evaluations = list_statements(entries)
     others = list_others(
         entries, {*covered, *evaluations, *map(name_results, evaluations), *map(name_texts, evaluations)}

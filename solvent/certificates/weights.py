@@ -24,6 +24,7 @@ from solvent.certificates.parsing import MAX_JSON_BYTES, parse_object
 from solvent.certificates.records import Certified
 from solvent.formats.half_precision import join_name, split_name
 from solvent.formats.model_format import PLAIN, ModelFormat, find_format, has_outdated_mark, read_format
+from solvent.formats.rollouts import FOREIGN_TOKENS
 from solvent.runtime.commitments import ITEM_BYTES, state_tree, tensor_bytes, tensor_root
 from solvent.runtime.vm.operator_base import MAX_RANK
 from solvent.runtime.vm.operators_widening import HALF_FORMATS
@@ -66,6 +67,8 @@ class Weights(NamedTuple):
     model_format: ModelFormat
     is_format_known: bool = True
     """False if the certificate lacks an init program that may have the format."""
+    counter: bytes | None = None
+    """The root of the state's count of foreign tokens, if the training sampled its own completions."""
 
 
 def name_model(state: Iterable[str]) -> dict[str, str]:
@@ -178,7 +181,8 @@ def verify_weights(path: Path, certified: Certified, model_format: ModelFormat |
     fields = {field.name for field in certified.last.spec.data.fields}
     matching, uncertified = _match_tensors(leaves, state, fields, model_format)
     omitted = {name: state[name] for name in {*whole.values()} - {*saved.values()}}
-    return Weights(matching, uncertified, omitted, model_format, _is_known(model_format, certified))
+    counter = state[FOREIGN_TOKENS].root if FOREIGN_TOKENS in state else None
+    return Weights(matching, uncertified, omitted, model_format, _is_known(model_format, certified), counter)
 
 
 def _verify_state(file: str, metadata: Any, certified: Certified) -> dict[str, Leaf]:
