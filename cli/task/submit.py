@@ -45,7 +45,8 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
     """Submit FILE as one task. The fee is shown first, and held in escrow.
 
     FILE is a Python file, a folder that `compile --out` wrote, or the URL of such a folder (https, http, s3, ipfs or
-    file), from which workers then fetch the data.
+    file), from which workers then fetch the data. It may also be a folder that was certified locally with its data: the
+    network then gives the same bits.
 
     The network keeps the model for a week after the task has settled. `task result` downloads it.
     """

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from solvent.client import Client
@@ -12,16 +13,18 @@ from solvent.ml.backend.inputs.cache_holds import holding_weights, read_limit
 from solvent.ml.backend.inputs.start_state import FRESH
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.engine.cache_limit import prune_weights, pruning_on_refusal
-from solvent.ml.submitter.engine.publication import require_consent_unless_resumable
+from solvent.ml.submitter.engine.publication import require_consent, require_consent_unless_resumable
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.pricing.program_limits import choose_limit
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.run import connect
 from solvent.ml.training.program_limit import ProgramLimit, limiting_programs
 from solvent.runtime.pallets import tasks
+from solvent.text.terminal import print_line
 
 if TYPE_CHECKING:
     from solvent.ml.backend.training import Backend
+    from solvent.ml.local.folders import LocalResult
 
 UNPAID = "Nothing was paid"
 """What a call on a network says when it refuses its folder."""
@@ -56,6 +59,32 @@ def training_on_network(
         payer = Payer(secret_key, client, request, budget, name)
         with pruning_on_refusal(), limiting_programs(choose_limit(client, request)), holding_weights() as folder:
             yield NetworkBackend(PaidCall(payer=payer, folder=folder, **fields))
+
+
+@contextmanager
+def recording_for_network(
+    account: Submitter | str | None,
+    request: Request,
+    budget: int | None,
+    name: str | None,
+    folder: Path | None,
+    include_data: bool,
+) -> Iterator[Callable[[LocalResult], None]]:
+    """Refuse now what the network would, and yield the function that has it certify what this block records."""
+    from solvent.ml.submitter.train_call.call import Payer  # these import PyTorch
+    from solvent.ml.submitter.train_call.paid_result import require_certifiable
+    from solvent.ml.submitter.train_call.recordings import SAVES_NO_WORK, certify_recording
+
+    if request.mode != tasks.EXACT or request.start != FRESH:
+        raise InvalidRequest("a recording is exact, and starts from the model as it is: leave out `mode` and `start`")
+    with connected(account) as (secret_key, client):
+        require_consent(client, request)
+        if folder is not None:
+            require_certifiable(client)
+        payer = Payer(secret_key, client, request, budget, name)
+        print_line(SAVES_NO_WORK)
+        with limiting_programs(choose_limit(client, request)):
+            yield lambda result: certify_recording(payer, result.task, result.bundle, folder, include_data)
 
 
 @contextmanager

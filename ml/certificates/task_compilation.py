@@ -31,7 +31,7 @@ from solvent.ml.certificates.sample_comparison import compare_samples
 from solvent.ml.certificates.scalar_draws import read_scalars, read_value, with_scalars
 from solvent.ml.certificates.start_comparison import as_submitted, compare_start, has_reinitialized, lacks_halves
 from solvent.ml.submitter.errors import CaptureFailed
-from solvent.ml.submitter.tasks.task_files import capture, open_task
+from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.ml.training.precision.half_programs import Formats
 from solvent.ml.training.tensors import layout_of
@@ -84,7 +84,7 @@ def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
     omitted = {name: (leaf.dtype, leaf.shape) for name, leaf in verified.weights.omitted.items()}
     halves = find_halves({**layout_of(map_model(verified)), **omitted})
     if source.is_dir():
-        bundle = open_task(source, scratch)
+        bundle = Bundle.open(source)
         if last.is_private:  # the reader's folder must stay as it is
             copy_bundle(bundle, scratch)
             first = list_first_tasks(verified.certified)[0]

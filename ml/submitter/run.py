@@ -111,7 +111,8 @@ def submit(  # noqa: PLR0913 - what to train, and how to pay for it
 ) -> Run:
     """Start a run, and return it once its first tasks are on chain. Iterate over it, or call `Run.result`.
 
-    :param source: a `TrainingConfig`, a task file, or a compiled folder or its URL.
+    :param source: a `TrainingConfig`, a task file, or a compiled folder or its URL. Or a folder that was
+        certified locally with ``include_data=True``, as by `solvent.record`: the network then gives the same bits.
     :param budget: the most to pay, in SOLV, as ``2`` or ``"2 SOLV"``. It covers tasks, transaction fees and holders'
         pay.
     :param plan: `Single`, `Parts`, `Shards`, `Sweep`, or one of your own.

@@ -651,7 +651,7 @@ def narrow_record(record: BundleRecord, formats: Formats) -> BundleRecord:
         return record
     init = encode(narrow_init(check_bytes(record.init), formats)) if record.init else b""
     train = _narrow_steps(record.train, frozenset(formats.items()))
-    evaluation = encode(narrow_program(check_bytes(record.evaluation), formats))
+    evaluation = encode(narrow_program(check_bytes(record.evaluation), formats)) if record.evaluation else b""
     tensors = (
         ModelTensor(join_name(tensor.state, formats.get(tensor.state, "")), tensor.name)
         for tensor in record.model_tensors

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
+from solvent.formats.rollouts import FOREIGN_TOKENS
 from solvent.ml.backend.acceptance import require_accepted
 from solvent.ml.backend.inputs.cache_holds import read_limit
 from solvent.ml.backend.inputs.start_state import Start
@@ -23,7 +24,7 @@ from solvent.ml.submitter.retry import log, patiently
 from solvent.ml.submitter.tasks.task_files import compile_into, settle_folder
 from solvent.ml.training.differences import Kind
 from solvent.ml.training.program_limit import ProgramLimit, get_program_limit, limiting_programs
-from solvent.runtime.pallets.tasks import TASKS
+from solvent.runtime.pallets.tasks import EXACT, TASKS
 
 if TYPE_CHECKING:
     from solvent.ml.capture.config import TrainingConfig
@@ -55,6 +56,7 @@ def make_compiler(
             compiled = compile_source(folder, shards, overrides)
         compiled.require_weights()
         require_accepted(compiled.refusals, accepted)
+        validate_same_draws(request, compiled)
         if shards == 1 and not overrides:  # otherwise the user has asked for other steps
             patiently(client, partial(require_known_first_step, client, compiled, request.start))
         if not compiled.is_whole:  # no refusal: one machine may pay, and the one with the secret fetch the result
@@ -74,6 +76,18 @@ def make_compiler(
         return bundle
 
     return compile_for_network
+
+
+def validate_same_draws(request: Request, bundle: Bundle) -> None:
+    """Raise `InvalidRequest` if a task that checks its sampled tokens would draw others. Its folder would fail."""
+    if all(name != FOREIGN_TOKENS for name, _, _ in bundle.programs.first.state):
+        return
+    has_other_seed = bundle.seed is not None and request.seed not in (None, bundle.seed)
+    if has_other_seed or request.mode != EXACT or request.start.fine_tunes:
+        raise InvalidRequest(
+            "this task's completions were sampled with its own seed and first weights, in exact mode: leave `seed`, "
+            "`mode` and `start` out of the request. Nothing was paid"
+        )
 
 
 def require_known_first_step(client: Client, bundle: Bundle, start: Start) -> None:

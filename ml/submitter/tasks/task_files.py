@@ -11,6 +11,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
+from solvent.certificates.statement import CERTIFICATE_FILE
 from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
 from solvent.errors import FetchFailed
 from solvent.machine.atomic_files import write_atomically
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
     Source = Path | str | Bundle
-    """A task file, a compiled folder or the URL of one, or a bundle that was made of any."""
+    """A task file, a compiled folder or the URL of one, a local certified folder, or a bundle made of any."""
 
 DELIVERED_FILE = "delivered.txt"
 """The file in a task's folder that `remember_delivered` writes."""
@@ -197,7 +198,7 @@ def open_task(
     archive: Mapping[str, Any] | None = None,
     reach: Reach = PUBLIC_ONLY,
 ) -> Bundle:
-    """Open a compiled task, or compile or download it into ``folder``. Raises `SolventError`."""
+    """Open a compiled task, or compile, unpack or download it into ``folder``. Raises `SolventError`."""
     if file := _find_uncompiled(source):
         return capture(file, folder, steps, batch_size, archive)
     if steps or batch_size or _drop_unset(archive):
@@ -206,6 +207,10 @@ def open_task(
         return source
     if is_url(source):
         return fetch_bundle(str(source), folder, reach)
+    if Path(source, CERTIFICATE_FILE).is_file() and not Path(source, training.bundle.RECORD_FILE).exists():
+        from solvent.ml.submitter.tasks.local_folders import unpack_folder  # it needs NumPy
+
+        return unpack_folder(Path(source), folder)
     return open_compiled(Path(source))
 
 
