@@ -7,9 +7,10 @@ gradient checkpointing. Memory is the peak resident size, which includes memory-
 from __future__ import annotations
 
 import os
+import shutil
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -22,8 +23,7 @@ from solvent.cli.processes import NODE, ChildProcesses
 from solvent.client import Client
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.commitments import tensor_bytes
-from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets import disputes, tasks
 
 MODELS, LENGTHS, STEPS = ("135M", "1.1B"), (256, 2048), 2
 LLAMA = (sys.executable, "-m", "solvent.bench.training.llama")
@@ -36,9 +36,21 @@ BATCH_SIZE, STEPS, DATA = 1, {steps}, draw_tokens({model!r}, {tokens})
 def build():
     return build_lora({weights!r}, stored={base!r})
 """
+CHATS_FILE = """\
+from solvent.bench.training.llama import build_lora, load_chats
+from solvent.ml.capture.batches import packing
+
+# A further length would pay only in a long training, which would take hours here.
+packing.LAYER_GAS = packing.CHECKED_STEPS = 0
+EPOCHS, DATA = 1, load_chats({model!r}, {tokens}, {steps})
 
 
-def run(
+def build():
+    return build_lora({weights!r}, stored={base!r})
+"""
+
+
+def run(  # noqa: PLR0913 - the options of the command
     quick: bool,
     progress: Progress,
     models: Sequence[str] = (),
@@ -46,12 +58,15 @@ def run(
     steps: int = STEPS,
     cheat: bool = False,
     bases: Sequence[str] = (),
+    chats: bool = False,
 ) -> Report:
     """Measure each model at each length, in each of the formats ``bases``.
 
-    With ``cheat``, the solver lies in attention's backward pass.
+    With ``cheat``, the solver lies. With ``chats``, the steps have up to four lengths, each with a program of its own.
+    That task runs with an honest solver and then with a cheat, and not in PyTorch.
     """
     require_libraries("transformers", "peft", *(["bitsandbytes"] if "nf4" in bases else []))
+    plays = (_settle, _refute) if chats else (_refute if cheat else _settle,)
     figures = []
     for model in models or (("tiny",) if quick else MODELS):
         with TemporaryDirectory(prefix="solvent-large-") as scratch:
@@ -63,20 +78,29 @@ def run(
                     Path(scratch, f"{base}-{tokens}"), progress, HF_HUB_OFFLINE="1", SOLVENT_KEEP_ACTIVATIONS="0"
                 )
                 case.folder.mkdir()
-                if not cheat:
+                if not (cheat or chats):
                     case.execute(PYTORCH, (*LLAMA, "train", model, weights, str(tokens), str(steps), base))
                 file = case.folder / "task.py"
                 settings = {"model": model, "base": base, "tokens": tokens, "steps": steps}
-                file.write_text(TASK_FILE.format(weights=weights, **settings), "utf-8")
+                file.write_text((CHATS_FILE if chats else TASK_FILE).format(weights=weights, **settings), "utf-8")
                 case.ask("compile", str(file), "--out", str(case.folder / "task"))
-                outcome = (_refute if cheat else _settle)(case)
-                roles = {role: usage._asdict() for role, usage in case.usage.items()}
-                start = Bundle.open(case.folder / "task").start_layout
-                start_bytes = sum(tensor_bytes(*kind) for kind in start.values())
-                figures.append({**settings, "roles": roles, "start_bytes": start_bytes, **outcome})
-                for role, usage in case.usage.items():
-                    progress(f"  {role}: {usage.cpu_seconds:,.0f} CPU seconds, {usage.peak_bytes / 1e9:.2f} GB")
+                figures += [settings | _measure(case, play) for play in plays]
     return Report("large", {"cases": figures}, tuple(map(_tabulate, figures)))
+
+
+def _measure(case: Case, play: Callable[[Case], dict[str, Any]]) -> dict[str, Any]:
+    """Play the compiled task on a new chain, and return its figures. The case is then ready for another play."""
+    outcome = play(case)
+    for role, usage in case.usage.items():
+        case.progress(f"  {role}: {usage.cpu_seconds:,.0f} CPU seconds, {usage.peak_bytes / 1e9:.2f} GB")
+    roles = {role: usage._asdict() for role, usage in case.usage.items()}
+    case.usage.clear()
+    for folder in ("chain", "home"):
+        shutil.rmtree(case.folder / folder, ignore_errors=True)
+
+    bundle = Bundle.open(case.folder / "task")
+    start_bytes = sum(tensor_bytes(*kind) for kind in bundle.start_layout.values())
+    return {"roles": roles, "start_bytes": start_bytes, "programs": len(bundle.programs.programs), **outcome}
 
 
 def _settle(case: Case) -> dict[str, Any]:
@@ -89,11 +113,24 @@ def _settle(case: Case) -> dict[str, Any]:
         return {"outcome": "settled", "wall_seconds": seconds, "footprint_bytes": _footprint(case, task)}
 
 
+def _choose_lie(bundle: Bundle) -> tuple[str, ...]:
+    """Return the options of a solver that changes the first gradient of attention scores.
+
+    With several programs, it changes a weight's gradient in the last of them. In short rows, an update may round a
+    wrong gradient of attention away, and the proof is then true.
+    """
+    steps = bundle.programs
+    if steps.plan is not None:
+        return "--corrupt-step", str(steps.order.rindex(len(steps.programs) - 1))
+    nodes = steps.first.program.nodes
+    node = next(index for index, candidate in enumerate(nodes) if candidate.op == "softmax_backward")
+    return "--corrupt-value", str(steps.first.node_starts[node + 1] - 1)
+
+
 def _refute(case: Case) -> dict[str, Any]:
-    """Have the solver change the first gradient of attention scores, and wait for the verifier to win its dispute."""
-    program = check_bytes(Bundle.open(case.folder / "task").record.train)
-    node = next(index for index, candidate in enumerate(program.program.nodes) if candidate.op == "softmax_backward")
-    lie = ("--strategy", "corrupt", "--corrupt-value", str(program.node_starts[node + 1] - 1))
+    """Have the solver lie, and wait for the verifier to win its dispute."""
+    bundle = Bundle.open(case.folder / "task")
+    lie = ("--strategy", "corrupt", *_choose_lie(bundle))
     with ChildProcesses(case.folder) as family, Client(case.url, patience=120.0) as client:
         family.start(NODE, *case.node, "--quiet")
         for role, options in (("solver", lie), ("verifier", ())):
@@ -108,7 +145,12 @@ def _refute(case: Case) -> dict[str, Any]:
             time.sleep(1)
         case.note({name: child.process.pid for name, child in family.children.items()})
         seconds, [dispute] = time.monotonic() - began, case.ask("disputes", task, "--url", case.url)
-        outcome = f"refuted after {len(dispute['moves'])} moves ({dispute['reason']})"
+        verdict = client.read(disputes.VERDICTS, 0)
+        if verdict.winner != "challenger":
+            raise BenchFailed(f"the cheat won its dispute: {verdict}")
+        step = verdict.evidence.step
+        place = f"step {step}, program {bundle.programs.index_at(step)}"
+        outcome = f"refuted after {len(dispute['moves'])} moves ({dispute['reason']} in {place})"
         return {"outcome": outcome, "wall_seconds": seconds, "footprint_bytes": _footprint(case, task), **dispute}
 
 
@@ -122,9 +164,11 @@ def _tabulate(case: dict[str, Any]) -> Table:
     for role, usage in case["roles"].items():
         ratios = [f"{usage[key] / baseline[key]:.2f}" if baseline else "" for key in ("cpu_seconds", "peak_bytes")]
         rows.append((role, f"{usage['cpu_seconds']:,.0f}", ratios[0], f"{usage['peak_bytes'] / 1e9:.2f}", ratios[1]))
+    programs = f" at most, in {case['programs']} programs" if case["programs"] > 1 else ""
     title = (
-        f"{case['model']} in {case['base']}, {case['steps']} steps of {case['tokens']:,} tokens: {case['outcome']} in "
-        f"{case['wall_seconds']:,.0f} s, with a footprint of {case['footprint_bytes'] / 1e9:.2f} GB, and "
+        f"{case['model']} in {case['base']}, {case['steps']} steps of {case['tokens']:,} tokens{programs}: "
+        f"{case['outcome']} in {case['wall_seconds']:,.0f} s, "
+        f"with a footprint of {case['footprint_bytes'] / 1e9:.2f} GB, and "
         f"{case['start_bytes'] / 1e9:.2f} GB of uploaded weights"
     )
     return Table(title, ("role", ">CPU seconds", ">x PyTorch", ">peak GB", ">x PyTorch"), tuple(rows))

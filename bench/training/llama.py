@@ -10,6 +10,7 @@ from importlib import import_module
 from typing import Any
 
 import torch
+from torch.utils.data import DataLoader
 
 CONFIGURATIONS = {
     "tiny": (256, 64, 128, 2, 4, 2, False),
@@ -26,6 +27,8 @@ FIELDS = (
     "tie_word_embeddings",
 )
 SAMPLES = 8
+CHAT_SHARES = (1, 5 / 8, 1 / 8, 3 / 8)
+"""The lengths of chats, as shares of the longest."""
 
 
 def write_weights(name: str, folder: str) -> None:
@@ -40,6 +43,19 @@ def draw_tokens(name: str, length: int) -> dict[str, torch.Tensor]:
     """Return random rows of tokens, as inputs and labels."""
     tokens = torch.randint(CONFIGURATIONS[name][0], (SAMPLES, length), generator=torch.Generator().manual_seed(0))
     return {"input_ids": tokens, "labels": tokens}
+
+
+def load_chats(name: str, longest: int, steps: int) -> DataLoader[Any]:
+    """Return a loader of random chats, one for each step. Their lengths follow `CHAT_SHARES` in turn."""
+    rows = draw_tokens(name, longest)["input_ids"]
+    lengths = (max(2, int(longest * CHAT_SHARES[step % len(CHAT_SHARES)])) for step in range(steps))
+    chats: Any = [row[:length] for row, length in zip(rows, lengths, strict=False)]
+
+    def collate(batch: list[torch.Tensor]) -> dict[str, torch.Tensor]:
+        tokens = torch.stack(batch)
+        return {"input_ids": tokens, "attention_mask": torch.ones_like(tokens), "labels": tokens}
+
+    return DataLoader(chats, batch_size=1, collate_fn=collate)
 
 
 def build_lora(
