@@ -19,7 +19,6 @@ from solvent.certificates.evidence import NotChecked, quote, require
 from solvent.certificates.findings import KEPT_FORMAT, NO_TOKENIZER, STATED_FORMAT, show_some
 from solvent.certificates.folder import read_file
 from solvent.certificates.parsing import parse_json
-from solvent.certificates.plans import hash_program
 from solvent.certificates.records import Certified
 from solvent.certificates.redirects import ADAPTER_CONFIG, MODULES_FILE, TOKENIZER_CONFIG, is_configuration
 from solvent.certificates.stamps import STAMP_OF_FILE, drop_stamps
@@ -45,6 +44,7 @@ from solvent.ml.certificates.other_compilers import describe_other_compiler
 from solvent.ml.certificates.parts import list_parts
 from solvent.ml.training.bundle import COMPANIONS, Bundle
 from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.vm.check import hash_program
 
 ADAPTED_ATTENTION = ".base_layer.out_proj.lora_B."
 """A part of the names of the tensors that PEFT doubles on loading, if an adapter's stamp is before 0.22."""

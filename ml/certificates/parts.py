@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from functools import lru_cache
 from itertools import pairwise
 
-from solvent.certificates.plans import hash_program
 from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.standings import continues_training, resumes_origin
 from solvent.ml.training.cut_inputs import cut_inputs
@@ -17,7 +16,7 @@ from solvent.ml.training.replay import Inputs
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime import codec
 from solvent.runtime.pallets.tasks import TaskSpec
-from solvent.runtime.vm.check import decode_program
+from solvent.runtime.vm.check import decode_program, hash_program
 
 
 def list_first_tasks(certified: Certified) -> list[SettledTask]:

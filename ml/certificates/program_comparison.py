@@ -8,8 +8,9 @@ from dataclasses import replace as replace_fields
 
 from solvent.certificates import Verified
 from solvent.certificates.evidence import show_hash
-from solvent.certificates.plans import describe_steps, find_other_step
+from solvent.certificates.plans import find_other_step
 from solvent.certificates.records import Certified, SettledTask
+from solvent.formats.step_programs import describe_steps
 from solvent.ml.certificates.differences import (
     Comparison,
 )

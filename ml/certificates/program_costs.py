@@ -7,13 +7,14 @@ from pathlib import Path
 
 from solvent.certificates.statement import SCALARS_FILE
 from solvent.certificates.validation import SCALAR_BYTES
-from solvent.formats.step_programs import check_steps, find_largest
+from solvent.formats.step_programs import find_largest
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.loss_loops import SPARE_BYTES
 from solvent.ml.exact.placement import place_compactly
 from solvent.ml.training.saved_models.input_files import list_input_files
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.pallets.tasks.footprints import LAUNCH_BYTES
+from solvent.runtime.pallets.tasks.programs import check_steps
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.vm.schedule import find_read_only, prefers_recomputation, require_schedule

@@ -23,7 +23,7 @@ import numpy as np
 from solvent.connection.blobs import root_of_file
 from solvent.formats.half_precision import find_halves, join_name, split_name
 from solvent.formats.model_format import PLAIN, ModelFormat, decode_format, read_format, with_format
-from solvent.formats.step_programs import MAX_PACKED_BYTES, check_steps, hash_steps, map_steps
+from solvent.formats.step_programs import hash_steps, map_steps
 from solvent.machine.atomic_files import PRIVATE, write_atomically
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
@@ -66,10 +66,10 @@ from solvent.runtime.codec import U32, U63, U64, Hash, Record, decode, encode, r
 from solvent.runtime.commitments import state_tree, tensor_root
 from solvent.runtime.errors import CodecError
 from solvent.runtime.pallets.tasks import TaskSpec
-from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.programs import check_bytes, check_steps
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import DataSource, Field
-from solvent.runtime.vm.plan import StepPrograms
+from solvent.runtime.vm.plan import MAX_PACKED_BYTES, StepPrograms
 from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES
 
 DATA_FILE, TEST_FILE, SCALARS_FILE, RECORD_FILE = "data.safetensors", "test.safetensors", "scalars.bin", "bundle.task"

@@ -16,7 +16,6 @@ from typing import Final, Literal, TypeVar
 
 import numpy as np
 
-from solvent.formats.step_programs import unpack_steps
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.backend.trained_state import MODEL
 from solvent.ml.exact.backend import DTYPES
@@ -37,6 +36,7 @@ from solvent.ml.workloads.storage import InMemoryStartBundle, cut_samples, deal_
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets.proofs.lineage import MAXIMUM_ORIGINS
 from solvent.runtime.vm.check import MAX_INPUTS, check_program
+from solvent.runtime.vm.plan import unpack_steps
 from solvent.runtime.vm.program import Program
 
 Ends = Mapping[int, Tensors]

@@ -52,10 +52,9 @@ from solvent.runtime.dispute.moves import (
 )
 from solvent.runtime.dispute.records import NO_HASH, Cursor, Descent, Game, Verdict
 from solvent.runtime.trees import FAN_LEVELS, depth_of, real_width, root_of_descendants, verify_path
-from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.index import ProgramView
 from solvent.runtime.vm.job import Claim
-from solvent.runtime.vm.plan import StepPlan, StepPrograms
+from solvent.runtime.vm.plan import StepPlan
 from solvent.runtime.vm.types import read_element
 
 NEVER_DISPUTED = (Level.SEGMENT, Level.TRACE)
@@ -102,11 +101,6 @@ def program_of(game: Game, plan: StepPlan | None) -> bytes:
     if plan is None:
         return game.claim.job.program
     return plan.programs[plan.order[global_step(game) % len(plan.order)] if game.step else 0]
-
-
-def checked_of(game: Game, steps: StepPrograms) -> CheckedProgram:
-    """Return that one of a job's programs which `program_of` names."""
-    return steps.at(global_step(game)) if game.step else steps.first
 
 
 def validate_move(game: Game, checked: ProgramView, move: Move, mover: Party, plan: StepPlan | None = None) -> None:

@@ -246,6 +246,11 @@ class CheckedProgram:
         return self.node_starts[node + 1] if node + 1 < len(self.node_starts) else len(self.values)
 
 
+def hash_program(data: bytes) -> bytes:
+    """Return the root of a program's canonical bytes, without the cost of checking it."""
+    return hash_tagged(b"solvent:program", data)
+
+
 def decode_program(data: bytes) -> Program:
     """Decode a program's canonical bytes. Only its size is checked."""
     try:
@@ -287,12 +292,11 @@ def check_encoded(data: bytes, most_distinct: int = MAX_EXACT_NODES) -> CheckedP
             effects.append(tally.apply(index, node))
         except ProgramError as error:
             raise type(error)(f"node {index} ({node.op[:MAX_NAME]!r}): {error}") from None
-    root = hash_tagged(b"solvent:program", data)
     gas = tuple([effect.gas for effect in effects])
     alike = tuple([effect.node for effect in effects])
     checked = CheckedProgram(
         program=program,
-        root=root,
+        root=hash_program(data),
         values=tuple(tally.types),
         node_starts=tuple(starts),
         node_gas=gas,

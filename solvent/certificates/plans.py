@@ -7,21 +7,18 @@ would otherwise each repeat the programs.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from typing import Any
 
 from solvent.certificates.evidence import InvalidCertificate
+from solvent.formats.step_programs import describe_steps
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.errors import CodecError, ProgramError
 from solvent.runtime.pallets import tasks
-from solvent.runtime.trees import hash_tagged
-from solvent.runtime.vm.plan import StepPlan, unpack_steps, validate_plan
+from solvent.runtime.vm.check import hash_program
+from solvent.runtime.vm.plan import StepPlan, compute_plan_root, unpack_steps, validate_plan
 
 _PREFIX = encode(StepPlan((), b"")).removesuffix(encode(()) + encode(b""))
-
-
-def hash_program(data: bytes) -> bytes:
-    """Return the root of one program's canonical bytes, without the cost of checking it."""
-    return hash_tagged(b"solvent:program", data)
 
 
 def encodes_plan(entry: bytes) -> bool:
@@ -41,7 +38,10 @@ def decode_plan(entry: bytes) -> StepPlan:
 
 def hash_entry(entry: bytes) -> bytes:
     """Return the root by which a spec or a plan names an entry of the evidence."""
-    return hash_tagged(b"solvent:plan", entry) if encodes_plan(entry) else hash_program(entry)
+    if encodes_plan(entry):
+        with suppress(CodecError):  # a damaged plan gets a root that nothing names
+            return compute_plan_root(decode(entry, StepPlan))
+    return hash_program(entry)
 
 
 def read_entry(read: Callable[..., Any], root: bytes) -> bytes | None:
@@ -51,12 +51,6 @@ def read_entry(read: Callable[..., Any], root: bytes) -> bytes | None:
         return program
     plan = read(tasks.PLANS, root)
     return None if plan is None else encode(plan)
-
-
-def describe_steps(stored: bytes) -> StepPlan:
-    """Return the roots and the order of step programs in their stored form, even if there is only one."""
-    packed = unpack_steps(stored)
-    return StepPlan(tuple(map(hash_program, packed.programs)), packed.order)
 
 
 def split_programs(stored: Iterable[bytes]) -> tuple[bytes, ...]:

@@ -24,7 +24,7 @@ from solvent.certificates.evidence import (
     verify_entries,
 )
 from solvent.certificates.finality import Chain, verify_chain
-from solvent.certificates.plans import decode_plan, encodes_plan, find_other_step, hash_program
+from solvent.certificates.plans import decode_plan, encodes_plan, find_other_step
 from solvent.runtime.block import Header, header_hash
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import groups, proofs, tasks
@@ -39,7 +39,7 @@ from solvent.runtime.pallets.proofs.settlements import (
 from solvent.runtime.pallets.proofs.storage import PASSED
 from solvent.runtime.pallets.tasks.spec import first_segment, segment_count
 from solvent.runtime.state import Map, State
-from solvent.runtime.vm.check import encodes_deep_program
+from solvent.runtime.vm.check import encodes_deep_program, hash_program
 from solvent.runtime.vm.plan import PackedPlan, StepPlan, compute_plan_root
 
 TASK_MAPS: tuple[Map[bytes, Any], ...] = (
@@ -153,7 +153,7 @@ class SettledTask:
 
 
 class Resumption(NamedTuple):
-    """The task whose plan a later one goes on with, and the ``steps`` of that plan which the later one ran."""
+    """The task whose plan a later one continues, and the ``steps`` of that plan which the later one ran."""
 
     whole: SettledTask
     steps: range
@@ -218,7 +218,7 @@ class Certified:
 
     @cached_property
     def resumptions(self) -> Mapping[bytes, Resumption]:
-        """By id, the tasks that upload the final state of their first origin, and go on with its training's programs.
+        """By id, the tasks that upload the final state of their first origin, and continue its training's programs.
 
         Such a task counts its steps from 0, and so has an order of its own. It may have only some of the programs.
         """

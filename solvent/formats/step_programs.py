@@ -9,10 +9,8 @@ from collections.abc import Callable, Sequence
 
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets.tasks.programs import check_steps
-from solvent.runtime.trees import hash_tagged
-from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.check import CheckedProgram, hash_program
 from solvent.runtime.vm.plan import (
-    MAX_PACKED_BYTES,
     PackedPlan,
     StepPlan,
     StepPrograms,
@@ -21,19 +19,6 @@ from solvent.runtime.vm.plan import (
     unpack_steps,
 )
 from solvent.runtime.vm.program import Program
-
-__all__ = [
-    "MAX_PACKED_BYTES",
-    "PackedPlan",
-    "check_steps",
-    "cut_steps",
-    "find_largest",
-    "hash_steps",
-    "is_plan",
-    "map_steps",
-    "pack_steps",
-    "unpack_steps",
-]
 
 
 def pack_steps(programs: Sequence[bytes], order: bytes) -> bytes:
@@ -45,11 +30,15 @@ def pack_steps(programs: Sequence[bytes], order: bytes) -> bytes:
     return encode(PackedPlan(tuple(used), bytes(positions[index] for index in order)))
 
 
+def describe_steps(data: bytes) -> StepPlan:
+    """Return the roots and the order of step programs in their stored form, even if there is only one."""
+    packed = unpack_steps(data)
+    return StepPlan(tuple(map(hash_program, packed.programs)), packed.order)
+
+
 def hash_steps(data: bytes) -> bytes:
     """Return `StepPrograms.root` of a stored form, without the cost of checking it. Raises `ProgramError`."""
-    packed = unpack_steps(data)
-    roots = tuple(hash_tagged(b"solvent:program", program) for program in packed.programs)
-    return compute_plan_root(StepPlan(roots, packed.order)) if is_plan(data) else roots[0]
+    return compute_plan_root(describe_steps(data)) if is_plan(data) else hash_program(data)
 
 
 def cut_steps(data: bytes, steps: range) -> bytes:

@@ -10,13 +10,13 @@ from typing import Any, cast
 import numpy as np
 
 from solvent.client import Client
-from solvent.formats.step_programs import check_steps
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.tasks.private_tasks import Allowlist
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import encode
+from solvent.runtime.pallets.tasks.programs import check_steps
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.tiny import TinyTask, program_bytes

@@ -4,7 +4,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from solvent.formats.step_programs import check_steps
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.privacy.encryption import sealed_size
 from solvent.ml.submitter.engine.submission import submit_bundle
@@ -12,6 +11,7 @@ from solvent.ml.submitter.errors import ChainRefused
 from solvent.ml.submitter.tasks.private_tasks import Allowlist
 from solvent.runtime.pallets import balances, blobs, tasks
 from solvent.runtime.pallets.tasks.models import model_bytes
+from solvent.runtime.pallets.tasks.programs import check_steps
 from tests.scenarios.market import HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.chain import account, secret_key_of

@@ -10,7 +10,6 @@ from functools import partial
 
 import numpy as np
 
-from solvent.formats.step_programs import check_steps
 from solvent.ml.capture.config import CustomStep
 from solvent.ml.capture.passes.early_loss import with_early_loss
 from solvent.ml.capture.passes.int8 import with_int8
@@ -28,6 +27,7 @@ from solvent.ml.training.bundle import (
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.errors import ProgramError
+from solvent.runtime.pallets.tasks.programs import check_steps
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Program
 

@@ -22,7 +22,6 @@ from solvent.certificates.records import Certified, SettledTask
 from solvent.certificates.standings import has_training
 from solvent.connection.interception import TrainArguments
 from solvent.formats.half_precision import find_halves
-from solvent.formats.step_programs import check_steps
 from solvent.ml.backend.objects.digests import digest_weights
 from solvent.ml.certificates.differences import SCRIPT, Comparison, find_environment
 from solvent.ml.certificates.folder_tensors import map_model
@@ -44,7 +43,7 @@ from solvent.ml.training.replay import StepRunner, replay
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import derive_order_seed
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.programs import check_bytes, check_steps
 from solvent.runtime.pallets.tasks.spec import segment_count, segment_job
 from solvent.runtime.vm.gas import step_time
 from solvent.runtime.vm.plan import count_runs

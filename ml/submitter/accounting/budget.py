@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, cast
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client, Outcome
 from solvent.errors import ExtrinsicUsurped
-from solvent.formats.step_programs import check_steps, unpack_steps
 from solvent.ml import training
 from solvent.ml.submitter.accounting.journal import Journal, PendingCall
 from solvent.ml.submitter.errors import BudgetExceeded
@@ -31,11 +30,12 @@ from solvent.runtime.pallets.disputes.demands import DEMANDS_VERSION
 from solvent.runtime.pallets.tasks.frozen import list_changing_sizes, locate_frozen
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME
 from solvent.runtime.pallets.tasks.pricing import state_bytes
-from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.programs import check_bytes, check_steps
 from solvent.runtime.pallets.tasks.size_limits import sealed_sizes
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
 from solvent.runtime.releases.versions import as_of
+from solvent.runtime.vm.plan import unpack_steps
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 if TYPE_CHECKING:

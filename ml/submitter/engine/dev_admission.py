@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 from solvent.client import Client
 from solvent.development import OwnWorker, list_own_workers
 from solvent.extrinsics.balance_checks import require_balance
-from solvent.formats.step_programs import check_steps
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.matching.market import (
     find_obstacle,
@@ -30,7 +29,7 @@ from solvent.reads.step_programs import read_steps
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
-from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.programs import check_bytes, check_steps
 from solvent.runtime.pallets.tasks.storage import LIVE
 from solvent.runtime.vm.check import DEEP
 from solvent.runtime.vm.schedule import find_schedule

@@ -11,7 +11,6 @@ from typing import NamedTuple
 
 from solvent.client import Client
 from solvent.connection.blob_quota import read_quota
-from solvent.formats.step_programs import check_steps
 from solvent.machine.sizes import format_size
 from solvent.ml.submitter.engine.quote import Price, Quote
 from solvent.ml.submitter.errors import TaskTooLarge
@@ -21,7 +20,7 @@ from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes
-from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.programs import check_bytes, check_steps
 
 MAX_UNSETTLED_BYTES = 4 * 1024**3
 """What a run's open parts may take on a development node. Its workers keep their own copies on the same disk."""

@@ -10,7 +10,6 @@ from solvent.client import Client, Outcome
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.extrinsics.sending import Sender, describe_refusal, send_all, send_and_wait
 from solvent.formats.model_format import read_format
-from solvent.formats.step_programs import unpack_steps
 from solvent.keys import ProxySeed, account_of
 from solvent.ml import training
 from solvent.ml.progress import stage, transferring
@@ -49,7 +48,7 @@ from solvent.runtime.pallets import blobs, system, tasks
 from solvent.runtime.pallets.tasks import Location, Task, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import NO_REQUIREMENTS, POOLED
-from solvent.runtime.vm.plan import StepPlan
+from solvent.runtime.vm.plan import StepPlan, unpack_steps
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -120,10 +119,8 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     require_kept_private(client, spec, allowlist)
     if allowlist is not None:
         require_within_limit(bundle, ProgramLimit.PRIVATE)
-    sender = sender or client
-    state = state or {}
+    sender, state = sender or client, state or {}
     account = account_of(secret_key)
-    has_holders = client.read(system.PARAMETERS).blobs.receipts > 0
     if allowlist is not None and not allowlist.keys:
         spec, allowlist = seal_samples(client, secret_key, bundle, spec, allowlist)
 
@@ -133,23 +130,13 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
         if existing is not None and existing.submitter == account:
             break  # an earlier attempt has paid
         if existing is not None:
-            # Somebody copied the spec out of the mempool and came first. The chain refuses that id now, so this
-            # account pays only for the new one.
-            spec = _with_new_salt(spec)
-            if allowlist is not None:
-                keep_keys(tasks.compute_task_id(spec), allowlist.keys)
+            spec = _with_new_id(spec, allowlist)
             record(spec)
             continue
 
-        deposits = sum_deposits(client, (call.program for call in list_unstored(client, bundle, options)))
-        require_balance(client, account, price(client, bundle, spec, options).escrow + deposits, "the task's escrow")
+        _require_escrow(client, account, bundle, spec, options)
         wait_for_admission(client, bundle, spec, options, allowlist)
-        # Holders fetch a task's data from the node, so for them even hosted files are uploaded.
-        hosted_roots = set() if has_holders else {location.root for location in locations}
-        if options.base_url:
-            base_url, base_roots = _find_base_model(bundle, spec, state)
-            options = replace(options, base_url=base_url)
-            hosted_roots |= base_roots
+        hosted_roots, options = _find_hosted(client, bundle, spec, state, locations, options)
         if allowlist is not None:
             prepare_recent_proofs(client, sender, secret_key, allowlist)
             submission = _upload_private(client, secret_key, bundle, spec, state, allowlist, hosted_roots)
@@ -246,6 +233,12 @@ def require_accepted(outcome: Outcome, what: str, advice: str = "") -> None:
     raise ChainRefused(message)
 
 
+def _require_escrow(client: Client, account: bytes, bundle: Bundle, spec: TaskSpec, options: tasks.Options) -> None:
+    """Raise `InsufficientBalance` unless an account has a task's escrow, and the deposits of its further programs."""
+    deposits = sum_deposits(client, (call.program for call in list_unstored(client, bundle, options)))
+    require_balance(client, account, price(client, bundle, spec, options).escrow + deposits, "the task's escrow")
+
+
 def _send_with_lineage(sender: Sender, secret_key: bytes, submission: Record, lineage: Sequence[Record]) -> Outcome:
     if not lineage:
         return send_and_wait(sender, secret_key, "tasks", submission)
@@ -253,9 +246,13 @@ def _send_with_lineage(sender: Sender, secret_key: bytes, submission: Record, li
     return send_and_wait(sender, secret_key, "utility", batch)
 
 
-def _with_new_salt(spec: TaskSpec) -> TaskSpec:
+def _with_new_id(spec: TaskSpec, allowlist: Allowlist | None) -> TaskSpec:
+    """Replace a spec that somebody copied out of the mempool. The chain refuses its id now, so only one is paid."""
     marks = spec.salt[:SALT_MARK_BYTES]
-    return replace(spec, salt=marks + secrets.token_bytes(SALT_BYTES - SALT_MARK_BYTES))
+    spec = replace(spec, salt=marks + secrets.token_bytes(SALT_BYTES - SALT_MARK_BYTES))
+    if allowlist is not None:
+        keep_keys(tasks.compute_task_id(spec), allowlist.keys)
+    return spec
 
 
 # --- The calls that follow the payment. Each is skipped if the chain shows that an earlier attempt sent it.
@@ -292,6 +289,24 @@ def _advise_cancelling(task_id: bytes) -> str:
 
 
 # --- Uploads. They cost nothing, and a blob is named by its hash, so they can be repeated.
+
+
+def _find_hosted(
+    client: Client,
+    bundle: Bundle,
+    spec: TaskSpec,
+    state: Tensors,
+    locations: Sequence[Location],
+    options: tasks.Options,
+) -> tuple[set[bytes], tasks.Options]:
+    """Return the roots of the blobs that need no upload, and the options with the URL of the base model, if any."""
+    # Holders fetch a task's data from the node, so for them even hosted files are uploaded.
+    has_holders = client.read(system.PARAMETERS).blobs.receipts > 0
+    hosted_roots = set() if has_holders else {location.root for location in locations}
+    if not options.base_url:
+        return hosted_roots, options
+    base_url, base_roots = _find_base_model(bundle, spec, state)
+    return hosted_roots | base_roots, replace(options, base_url=base_url)
 
 
 def _find_base_model(bundle: Bundle, spec: TaskSpec, state: Tensors) -> tuple[str, frozenset[bytes]]:

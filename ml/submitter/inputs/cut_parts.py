@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 
-from solvent.formats.step_programs import check_steps, cut_steps
+from solvent.formats.step_programs import cut_steps
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.backend.inputs.kept_bundles import copy_bundle
 from solvent.ml.submitter.tasks.results import Base
@@ -24,6 +24,7 @@ from solvent.ml.training.tensors import Layout, Tensors
 from solvent.runtime import codec
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.pallets import proofs
+from solvent.runtime.pallets.tasks.programs import check_steps
 from solvent.runtime.trees import Tree
 
 TRACED_AT_ONCE = 256

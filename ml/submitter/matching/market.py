@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
-from solvent.formats.step_programs import unpack_steps
 from solvent.ml.submitter.matching.detection_guarantee import WITHOUT_VERIFIER, Guarantee, compute_guarantee
 from solvent.ml.submitter.matching.verifier_pools import Pools
 from solvent.ml.submitter.matching.worker_snapshot import read_overdue_leases
@@ -32,7 +31,7 @@ from solvent.runtime.pallets.workers.consent import CONSENT_SINCE, TOLERANT_CONS
 from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
 from solvent.runtime.parameters import BlockParameters
 from solvent.runtime.vm.check import CheckedProgram
-from solvent.runtime.vm.plan import StepPrograms, count_runs
+from solvent.runtime.vm.plan import StepPrograms, count_runs, unpack_steps
 from solvent.runtime.vm.schedule import find_schedule, prefers_recomputation
 
 if TYPE_CHECKING:

@@ -12,7 +12,6 @@ from functools import cached_property
 from typing import TYPE_CHECKING, cast
 
 from solvent.client import Client
-from solvent.formats.step_programs import check_steps
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, build_state
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
@@ -20,7 +19,7 @@ from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Options, TaskSpec
 from solvent.runtime.pallets.tasks.frozen import list_changing_sizes, locate_frozen
 from solvent.runtime.pallets.tasks.pricing import count_audited
-from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.programs import check_bytes, check_steps
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.size_limits import sealed_sizes
 from solvent.runtime.pallets.workers import consent

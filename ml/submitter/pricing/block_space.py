@@ -6,15 +6,16 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from solvent.client import Client
-from solvent.formats.step_programs import check_steps, is_plan, unpack_steps
 from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
 from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Options
+from solvent.runtime.pallets.tasks.programs import check_steps
 from solvent.runtime.parameters import PARTS, PRESETS, TESTNET, BlockParameters
 from solvent.runtime.releases.versions import as_of
 from solvent.runtime.vm.check import MAX_INPUTS, CheckedProgram
+from solvent.runtime.vm.plan import is_plan, unpack_steps
 from solvent.runtime.vm.program import MAX_NODES, MAX_PROGRAM_BYTES
 from solvent.runtime.weights import compute_extrinsic_weight
 

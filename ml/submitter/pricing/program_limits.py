@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from solvent.client import Client
-from solvent.formats.step_programs import is_plan
 from solvent.ml.submitter.errors import InvalidRequest, UnsupportedRuntime
 from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.ml.submitter.request import Request
 from solvent.ml.training.program_limit import ProgramLimit
 from solvent.runtime.pallets import system, tasks
+from solvent.runtime.vm.plan import is_plan
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle

@@ -7,7 +7,6 @@ import secrets
 from typing import TYPE_CHECKING, cast
 
 from solvent.client import Client
-from solvent.formats.step_programs import check_steps
 from solvent.ml import training
 from solvent.ml.backend.inputs.intervals import (
     DEFAULT_AUDITS,
@@ -28,6 +27,7 @@ from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import Options, TaskSpec
 from solvent.runtime.pallets.tasks.pricing import data_blocks
+from solvent.runtime.pallets.tasks.programs import check_steps
 from solvent.runtime.parameters import Parameters
 
 if TYPE_CHECKING:

@@ -14,7 +14,6 @@ from solvent.certificates.verifying import verify_unanchored
 from solvent.certificates.weights import Leaf, name_model
 from solvent.formats.half_precision import split_name
 from solvent.formats.model_format import PLAIN
-from solvent.formats.step_programs import check_steps, is_plan
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.training.bundle import (
@@ -36,6 +35,8 @@ from solvent.ml.training.saved_models.companions import find_local_companions
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.training.weights.base_files import TensorIdentity, find_tensors
 from solvent.ml.training.weights.hub_cache import list_snapshots
+from solvent.runtime.pallets.tasks.programs import check_steps
+from solvent.runtime.vm.plan import is_plan
 
 
 def unpack_folder(source: Path, folder: Path) -> Bundle:

@@ -15,7 +15,6 @@ from solvent.certificates.weights import name_model
 from solvent.client import BadAnswer, BlobFailed, Client
 from solvent.extrinsics.balance_checks import Reader
 from solvent.formats.model_format import PLAIN, ModelFormat, find_format
-from solvent.formats.step_programs import hash_steps, unpack_steps
 from solvent.machine.atomic_files import delete_abandoned, write_pieces
 from solvent.machine.directories import data_path
 from solvent.ml import training
@@ -33,7 +32,7 @@ from solvent.ml.submitter.tasks.settled_audits import require_audited
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.tasks.task_files import remember_delivered
 from solvent.reads.proven import read_confirmed, read_finalized
-from solvent.reads.step_programs import read_steps
+from solvent.reads.step_programs import read_first
 from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -353,11 +352,11 @@ def locate_end(client: Client, task_id: bytes) -> dict[str, Place]:
 
 def read_layout(client: Client, spec: tasks.TaskSpec) -> Layout:
     """Return the names, dtypes and shapes of the state of a task that is not pruned. Raises `BadAnswer`."""
-    stored = read_steps(client.read, spec.program) or b""
     # With false shapes an honest private state would seem forged, and its rejection would publish plaintext.
-    if hash_steps(stored) != spec.program:
-        raise BadAnswer(f"the node sent a program that does not hash to {spec.program.hex()}; use another node")
-    return training.proof.state_layout(check_bytes(unpack_steps(stored).programs[0]))
+    program = read_first(client.read, spec.program)
+    if program is None:
+        raise BadAnswer(f"the node has no program {spec.program.hex()}; use another node")
+    return training.proof.state_layout(check_bytes(program))
 
 
 def kept_folder() -> Path:

@@ -46,6 +46,7 @@ from solvent.ml.workers.resources.limits import BLOBS, CannotRun, TaskRefused, T
 from solvent.ml.workers.resources.task_folders import TaskDownloads, open_task_folder
 from solvent.ml.workers.resources.tolerant_runner import TolerantRunner
 from solvent.ml.workers.service.session import Session, read_options
+from solvent.reads.step_programs import read_steps
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_bytes, tensor_root
 from solvent.runtime.pallets import proofs, system, tasks, workers
@@ -56,7 +57,7 @@ from solvent.runtime.releases.versions import worker_version
 from solvent.runtime.trees import PADDING
 from solvent.runtime.vm.check import CheckedProgram, check_encoded
 from solvent.runtime.vm.job import Job
-from solvent.runtime.vm.plan import StepPlan, StepPrograms, compute_plan_root, join_programs
+from solvent.runtime.vm.plan import StepPrograms, is_plan, join_programs, unpack_steps
 from solvent.runtime.vm.schedule import Schedule, find_schedule, require_schedule
 
 MIN_OMITTED_SHARE = 1 / 16
@@ -240,18 +241,10 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
     A worker that ``trains`` also keeps checkpoints. Raises `TaskRefused` if the task does not fit, unless it
     ``is_taken``, or if it needs a newer runtime version than this release supports.
     """
-    if tasks.compute_task_id(spec) != task_id:
-        raise BadAnswer(f"the node sent a spec that does not hash to task {task_id.hex()}; use another node")
-    needed = session.chain.read(tasks.NEEDS, task_id) or system.FIRST_RULES
-    supported = worker_version(session.chain.read(system.RUNTIME_VERSION))
-    if needed > supported:
-        raise CannotRun(
-            f"the task needs runtime version {needed}, and this release supports versions up to {supported}: "
-            "install a newer one"
-        )
-    steps = _read_steps(session, spec.program)
+    _require_supported(session, task_id, spec)
+    steps = _load_steps(session, spec.program)
     program = steps.first
-    init_program = _read_program(session, spec.init_program) if spec.init_program else None
+    init_program = _load_steps(session, spec.init_program).first if spec.init_program else None
     # The chain allows this name. A solver that could not read its own checkpoints would lose every dispute.
     if any(name == METADATA_KEY for name, _, _ in program.state):
         raise CannotRun(f"no checkpoint can hold a tensor named {METADATA_KEY}. The submitter must rename it")
@@ -262,18 +255,14 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
     distance_program = None
     if spec.mode == tasks.TOLERANT:
         audit_programs = session.chain.read(tasks.AUDIT_PROGRAMS, task_id)
-        others.append((_read_program(session, audit_programs.perturbed), spec.checkpoint_interval))
-        distance_program = _read_program(session, audit_programs.distance)
+        others.append((_load_steps(session, audit_programs.perturbed).first, spec.checkpoint_interval))
+        distance_program = _load_steps(session, audit_programs.distance).first
         others.append((distance_program, 1))
     start_items = session.chain.read(tasks.STARTS, task_id) or ()
     options = read_options(session, task_id)
     other_programs = [checked for checked, _ in others]
-    # The chain computes no schedule for a deep program. Its clocks assume a bound, which `find_schedule` enforces.
-    if options.recompute and any(find_schedule(checked) is None for checked in (*steps.programs, *other_programs)):
-        raise TooSlow(
-            "recomputing the task's activations would take longer than the chain allows for. The submitter must "
-            "change the task: leave out the option `recompute`"
-        )
+    if options.recompute:
+        _require_schedules([*steps.programs, *other_programs])
 
     need = compute_need(spec, [steps, *other_programs], trains, start_items, options.recompute)
     workloads = [Workload(steps.programs, spec.checkpoint_interval, spec.data, options.recompute)]
@@ -316,6 +305,28 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
     )
 
 
+def _require_supported(session: Session, task_id: bytes, spec: TaskSpec) -> None:
+    """Raise `BadAnswer` unless a spec is the task's, and `CannotRun` if this release is too old for it."""
+    if tasks.compute_task_id(spec) != task_id:
+        raise BadAnswer(f"the node sent a spec that does not hash to task {task_id.hex()}; use another node")
+    needed = session.chain.read(tasks.NEEDS, task_id) or system.FIRST_RULES
+    supported = worker_version(session.chain.read(system.RUNTIME_VERSION))
+    if needed > supported:
+        raise CannotRun(
+            f"the task needs runtime version {needed}, and this release supports versions up to {supported}: "
+            "install a newer one"
+        )
+
+
+def _require_schedules(programs: Sequence[CheckedProgram]) -> None:
+    """The chain computes no schedule for a deep program. Its clocks assume a bound, which `find_schedule` enforces."""
+    if any(find_schedule(checked) is None for checked in programs):
+        raise TooSlow(
+            "recomputing the task's activations would take longer than the chain allows for. The submitter must "
+            "change the task: leave out the option `recompute`"
+        )
+
+
 def _list_inherited(start: StartState, program: CheckedProgram, init_program: CheckedProgram | None) -> set[bytes]:
     """Return the blobs of a continued task's start that are not frozen. In a private task, no blob is just those."""
     if start.sealed:
@@ -326,21 +337,11 @@ def _list_inherited(start: StartState, program: CheckedProgram, init_program: Ch
     return {tensor.blob for tensor in start.locations} - frozen
 
 
-def _read_steps(session: Session, root: bytes) -> StepPrograms:
-    """Return the step programs that a spec names: those of a plan, or one."""
-    plan: StepPlan | None = session.chain.read(tasks.PLANS, root)
-    if plan is None:
-        return StepPrograms((_read_program(session, root),))
-    if compute_plan_root(plan) != root:
-        raise BadAnswer(f"the node sent a plan that does not hash to {root.hex()}; use another node")
-    return join_programs([_read_program(session, program) for program in plan.programs], plan.order)
-
-
-def _read_program(session: Session, root: bytes) -> CheckedProgram:
-    data = session.chain.read(tasks.PROGRAMS, root)
-    if not isinstance(data, bytes):
+def _load_steps(session: Session, root: bytes) -> StepPrograms:
+    """Return the programs that a root names: those of a plan, or one."""
+    stored = read_steps(session.chain.read, root)
+    if stored is None:
         raise TaskRefused(f"the chain holds no program {root.hex()}")
-    program = check_encoded(data)
-    if program.root != root:
-        raise BadAnswer(f"the node sent a program that does not hash to {root.hex()}; use another node")
-    return program
+    packed = unpack_steps(stored)
+    programs = tuple(map(check_encoded, packed.programs))  # jobs are threads, and cannot share the runtime's cache
+    return join_programs(programs, packed.order) if is_plan(stored) else StepPrograms(programs)

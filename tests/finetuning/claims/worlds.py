@@ -24,7 +24,7 @@ import solvent
 from solvent.bench.market.harness.accounts import account
 from solvent.certificates.statement import CERTIFICATE_FILE, split_statement
 from solvent.chain.ledger import open_ledger
-from solvent.formats.step_programs import is_plan, pack_steps, unpack_steps
+from solvent.formats.step_programs import pack_steps
 from solvent.ml import progress
 from solvent.ml.capture.host import child_process
 from solvent.ml.capture.model_folder import reloading
@@ -39,6 +39,7 @@ from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENTS, Settlement
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE, draft_version, import_runtime
+from solvent.runtime.vm.plan import is_plan, unpack_steps
 from tests.finetuning.claims import rewriting, scripts
 from tests.finetuning.claims.cases import CHAIN, KINDS, LOCAL, PLAIN, PLAN_LIES, REWRITTEN, Kind
 from tests.finetuning.claims.machine import Compiler

@@ -8,7 +8,7 @@ from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, FaultyRunner
 from solvent.ml.training.hashing import compute_state_root
 from solvent.runtime.codec import replace
-from solvent.runtime.dispute.game import apply_move, checked_of, open_game, turn
+from solvent.runtime.dispute.game import apply_move, open_game, program_of, turn
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Game, Verdict
 from solvent.runtime.vm.job import Claim
@@ -26,7 +26,8 @@ def play(defender: ExecutorTracer, challenger: ExecutorTracer) -> Verdict:
         assert move is not None
         for tracer in (defender, challenger):
             tracer.runner.advance(tracer.job.first_step + game.step % tracer.job.steps)
-        game = apply_move(game, checked_of(game, defender.steps), move, turn(game), defender.steps.plan)
+        disputed = {one.root: one for one in defender.steps.programs}[program_of(game, defender.steps.plan)]
+        game = apply_move(game, disputed, move, turn(game), defender.steps.plan)
     return game
 
 

@@ -7,7 +7,7 @@ import pytest
 from solvent.ml.dispute.reference import Fault, WrongPack, WrongResult
 from solvent.runtime.codec import replace
 from solvent.runtime.dispute.bounds import replay_overhead, replay_time
-from solvent.runtime.dispute.game import apply_move, checked_of, open_game, program_of
+from solvent.runtime.dispute.game import apply_move, open_game, program_of
 from solvent.runtime.dispute.moves import InvalidMove, Party, Phase
 from solvent.runtime.pallets import disputes, system, tasks
 from solvent.runtime.pallets.disputes.clocks import OVERHEAD_MARGIN, replay_blocks
@@ -47,9 +47,9 @@ def test_a_false_alarm_loses_in_each_program(step: int) -> None:
 def test_a_move_is_judged_by_no_other_program_than_that_of_the_step() -> None:
     checkpoints, _ = trace(None, 2)
     game = open_game(tasks.claim_of(PLANNED, checkpoints, 2))
-    assert program_of(game, STEPS.plan) == checked_of(game, STEPS).root == STEPS.first.root
+    assert program_of(game, STEPS.plan) == STEPS.first.root
     game = replace(game, phase=Phase.STEP_ROOT, step=2)
-    assert program_of(game, STEPS.plan) == checked_of(game, STEPS).root == STEPS.programs[1].root
+    assert program_of(game, STEPS.plan) == STEPS.programs[1].root
     for plan in (STEPS.plan, None):
         with pytest.raises(InvalidMove, match="the dispute is about program"):
             apply_move(game, STEPS.first, None, Party.DEFENDER, plan)  # type: ignore[arg-type]
@@ -65,7 +65,7 @@ def test_the_bond_follows_the_segments_gas_and_the_clock_its_slowest_program() -
     _, opened = disputes.require_open(market.state, 0)
     slowest = STEPS.programs[2].summary
     for game in (opened, replace(opened, phase=Phase.STEP_ROOT, step=2)):  # a cheap step after an expensive one
-        disputed = checked_of(game, STEPS)
+        disputed = next(one for one in STEPS.programs if one.root == program_of(game, STEPS.plan))
         time = gas_units(replay_time(disputed, game, None, slowest))
         overhead = gas_units(OVERHEAD_MARGIN * replay_overhead(disputed, game, None, slowest))
         assert replay_blocks(market.start_block(), game) == time + overhead

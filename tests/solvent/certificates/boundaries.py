@@ -25,7 +25,6 @@ import msgspec
 from click.testing import CliRunner
 
 from solvent.certificates.evidence import LocalEvidence, LocalTask
-from solvent.certificates.plans import hash_program
 from solvent.certificates.scores import STATEMENT_PATH
 from solvent.certificates.statement import CERTIFICATE_FILE
 from solvent.certificates.weights import METADATA, STATE_KEY
@@ -36,7 +35,7 @@ from solvent.ml.certificates.segments import Work
 from solvent.runtime.block import header_hash
 from solvent.runtime.codec import Record, decode, encode, replace
 from solvent.runtime.finality import Justification
-from solvent.runtime.vm.check import decode_program
+from solvent.runtime.vm.check import decode_program, hash_program
 from tests.solvent.certificates.chains import read_evidence, rewrite_digests, write_evidence
 from tests.solvent.certificates.extremes import EXTREMES
 from tests.solvent.certificates.local_folders import forge_local

@@ -9,12 +9,11 @@ from pathlib import Path
 from unittest import mock
 
 from solvent.bench.market.harness.tasks import START, TRAINING, WIDTH
-from solvent.certificates.plans import hash_program
 from solvent.formats.model_format import MAX_JSON, MAX_VALUES, PLAIN, ModelFormat, with_format
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import proofs
-from solvent.runtime.vm.check import decode_program
+from solvent.runtime.vm.check import decode_program, hash_program
 from solvent.runtime.vm.program import MAX_EXACT_NODES, MAX_NODES, Input, Named, Node, Program
 from tests.solvent.certificates.own_chain import OwnChain
 

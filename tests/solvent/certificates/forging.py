@@ -24,7 +24,6 @@ from solvent.certificates.records import TASK_MAPS, list_bases, verify_evidence
 from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, build_claims, split_statement
 from solvent.certificates.verifying import verify_unanchored
 from solvent.certificates.weights import LENGTH_BYTES, MAPPED_FIELD, METADATA, STATE_KEY, Leaf
-from solvent.formats.step_programs import check_steps
 from solvent.ml.certificates.start_tensors import HashedState
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.hashing import compute_state_root
@@ -37,6 +36,7 @@ from solvent.runtime.commitments import state_tree
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES, SETTLEMENTS, hash_record
+from solvent.runtime.pallets.tasks.programs import check_steps
 from solvent.runtime.pallets.tasks.spec import first_segment, segment_count, segment_job
 from solvent.runtime.vm.job import Field
 from tests.solvent.certificates.chains import rewrite_digests, sign_entries

@@ -15,18 +15,11 @@ from solvent.bench.market.harness.tasks import START, TRAINING
 from solvent.certificates import InvalidCertificate
 from solvent.certificates.evidence import LocalEvidence
 from solvent.certificates.findings import _check_omitted
-from solvent.certificates.plans import (
-    decode_plan,
-    describe_steps,
-    find_other_step,
-    hash_entry,
-    hash_program,
-    split_programs,
-)
+from solvent.certificates.plans import decode_plan, find_other_step, hash_entry, split_programs
 from solvent.certificates.records import Certified, verify_evidence
 from solvent.certificates.statement import CERTIFICATE_FILE, LOCAL_PLAN_PREDICATE_TYPE, parse_statement
 from solvent.certificates.validation import ProgramBudget, verify_tasks
-from solvent.formats.step_programs import cut_steps, hash_steps, pack_steps
+from solvent.formats.step_programs import cut_steps, describe_steps, hash_steps, pack_steps
 from solvent.ml.certificates.diff.folders import compare_folders
 from solvent.ml.certificates.parts import list_parts
 from solvent.ml.certificates.program_costs import is_comparable, measure_memory
@@ -35,7 +28,7 @@ from solvent.ml.training.proof import build_copy_program
 from solvent.ml.training.saved_models.folder_update import EarlierResult
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import proofs, tasks
-from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.check import check_program, hash_program
 from solvent.runtime.vm.plan import MAX_PROGRAMS, StepPlan
 from solvent.runtime.vm.program import Named, Node, Program
 from tests.solvent.certificates.local_folders import LocalRun, forge_local, read_verdict, run_local

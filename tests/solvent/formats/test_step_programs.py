@@ -9,21 +9,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from solvent.formats.step_programs import (
-    PackedPlan,
-    check_steps,
-    cut_steps,
-    hash_steps,
-    is_plan,
-    map_steps,
-    pack_steps,
-    unpack_steps,
-)
+from solvent.formats.step_programs import cut_steps, hash_steps, map_steps, pack_steps
 from solvent.ml.training.bundle import RECORD_FILE, Bundle, BundleRecord
 from solvent.runtime.codec import MAX_BYTES, encode, replace
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets.tasks import programs
-from solvent.runtime.vm.plan import MAX_ORDER, MAX_PROGRAMS
+from solvent.runtime.pallets.tasks.programs import check_steps
+from solvent.runtime.vm.plan import MAX_ORDER, MAX_PROGRAMS, PackedPlan, is_plan, unpack_steps
 from solvent.runtime.vm.program import MAX_EXACT_PROGRAM_BYTES, Input, Named, Node, Program
 
 

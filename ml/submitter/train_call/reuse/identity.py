@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from solvent.formats.step_programs import is_plan
 from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.submitter.accounting.task_names import Note
 from solvent.ml.submitter.inputs.equivalence import (
@@ -32,6 +31,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.weights.start_weights import describe_weights, find_untouched
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.vm.plan import is_plan
 
 
 @dataclass(frozen=True)

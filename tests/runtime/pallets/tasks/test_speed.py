@@ -7,7 +7,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from solvent.formats.step_programs import check_steps
 from solvent.ml.exact import speed
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.speed import promise_speed
@@ -20,6 +19,7 @@ from solvent.runtime.market_parameters import DEV_MARKET
 from solvent.runtime.pallets import disputes, system, tasks, workers
 from solvent.runtime.pallets.disputes.clocks import start_clock
 from solvent.runtime.pallets.tasks.pricing import checkpoint_bytes, state_bytes
+from solvent.runtime.pallets.tasks.programs import check_steps
 from solvent.runtime.pallets.tasks.speed import speed_in_gas, speed_in_operations
 from solvent.runtime.parameters import PRESETS
 from solvent.runtime.vm.gas import STEP_OVERHEAD
