@@ -12,6 +12,7 @@ from transformers import GenerationConfig
 
 from solvent.certificates.texts import Tokens
 from solvent.ml.capture.evaluation.config import CannotEvaluate
+from solvent.ml.rollouts.models import find_rotary_limit
 
 STOP_SETTINGS = {"max_length", "max_new_tokens", "eos_token_id"}
 SAMPLING_SETTINGS = {"temperature", "top_k", "top_p", "top_h", "min_p", "typical_p", "epsilon_cutoff", "eta_cutoff"}
@@ -102,21 +103,12 @@ def validate_positions(model: Any, positions: int) -> None:
 
     A text's logits would then depend on the longest text of its evaluation.
     """
-    config = model.config.get_text_config()
-    parameters = getattr(config, "rope_parameters", None) or {}
-    by_layer_type = [rope for rope in parameters.values() if isinstance(rope, dict)]
-    for rope in by_layer_type or [parameters]:
-        if rope.get("rope_type") == "longrope":
-            limit = rope["original_max_position_embeddings"]
-        elif rope.get("rope_type") == "dynamic":
-            limit = config.max_position_embeddings
-        else:
-            continue
-        if positions > limit:
-            raise CannotEvaluate(
-                f"a text may have {positions:,} positions, and beyond {limit:,} the model rescales its rotary "
-                f"embedding, so one forward pass cannot confirm it: pass max_length={limit}"
-            )
+    limit = find_rotary_limit(model)
+    if limit is not None and positions > limit:
+        raise CannotEvaluate(
+            f"a text may have {positions:,} positions, and beyond {limit:,} the model rescales its rotary "
+            f"embedding, so one forward pass cannot confirm it: pass max_length={limit}"
+        )
 
 
 def get_model_settings(model: Any) -> dict[str, Any]:
