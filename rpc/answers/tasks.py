@@ -213,8 +213,11 @@ class AuditJson(TypedDict):
 
 class SegmentJson(TypedDict):
     """A segment between two checkpoints, and the verifiers that passed or failed it. Segment 0 is the initialisation,
-    if the task has one. ``firstStep`` is a position in the task's schedule. ``passedBy`` leaves out verifiers that were
-    replaced, and those that failed another segment: such a verdict says nothing about the rest.
+    if the task has one. ``firstStep`` is a position in the task's schedule.
+
+    ``vouchedBy`` has the verifiers that stake on the segment being correct. ``passedBy`` has every verifier whose
+    verdict covers the segment and does not fail it. That includes a verifier that was replaced, and one that stopped
+    replaying when it failed another segment.
 
     In a tolerant task, ``magnitude`` is the size of the segment's update, as the solver claims it. If every verifier
     must audit the segment, ``required`` gives the reason:
@@ -232,6 +235,7 @@ class SegmentJson(TypedDict):
     end: HashJson
     magnitude: LossJson | None
     required: str | None
+    vouchedBy: list[AccountJson]
     passedBy: list[AccountJson]
     failedBy: list[AccountJson]
 

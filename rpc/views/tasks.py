@@ -337,6 +337,7 @@ def _segment(task: Task, proof: Proof, board: Board, segment: int, reasons: dict
         "end": hex_of(proof.checkpoints[segment]),
         "magnitude": f32_number(proof.magnitudes[segment - 1]) if segment and proof.magnitudes else None,
         "required": reasons.get(segment) if segment in board.required else None,
-        "passedBy": [to_ss58(audit.verifier) for audit in drawn if not audit.failed and audit.status != REPLACED],
+        "vouchedBy": [to_ss58(audit.verifier) for audit in drawn if not audit.failed and audit.status != REPLACED],
+        "passedBy": [to_ss58(audit.verifier) for audit in drawn if segment not in audit.failed],
         "failedBy": [to_ss58(audit.verifier) for audit in drawn if segment in audit.failed],
     }

@@ -24,6 +24,7 @@ from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.storage.db import Database
 from solvent.client import build_call
 from solvent.ml.adversaries.strategies import SOLVER
+from solvent.ml.submitter.pricing import task_runtime
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.genesis import session_signer
 from solvent.node.simulation.machine import Machine, MachineConfig
@@ -139,8 +140,10 @@ def market(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[MixedRele
 
 @pytest.mark.parametrize("market", [1], indirect=True)
 def test_a_network_upgrades_in_the_middle_of_a_dispute_and_one_validator_stays_behind(
-    market: MixedReleaseMarket, tmp_path: Path
+    market: MixedReleaseMarket, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # The submitter stands in for the last release's, which cannot reach a simulated node (test_workers.py runs it).
+    monkeypatch.setattr(task_runtime, "newest_sealed", lambda: RELEASED_RUNTIME)
     (old,) = market.released
     bundle = small_bundle(tmp_path / "bundle")
     market.run(lambda: market.number >= 2)

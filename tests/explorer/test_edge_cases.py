@@ -230,7 +230,7 @@ def test_a_hostile_address_stays_text(recorded: RecordedNode, window: Browser) -
 def test_huge_values_are_cut_and_stay_exact_where_it_matters(recorded: RecordedNode, window: Browser) -> None:
     task = recorded.answers["tasks_get"]
     one = task["proof"]["segments"][1]
-    task["proof"]["segments"] = [{**one, "segment": number, "passedBy": [], "failedBy": []} for number in range(5000)]
+    task["proof"]["segments"] = [{**one, "segment": number, "vouchedBy": [], "failedBy": []} for number in range(5000)]
     task["proof"]["segments"][4321]["failedBy"] = one["passedBy"] or [task["submitter"]]
     task.update(steps=10**12, step=10**11, status="auditing", escrow=U64_MAX)
     recorded.answers["tasks_progress"] = [

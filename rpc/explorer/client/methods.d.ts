@@ -1851,14 +1851,15 @@ export interface Seat { holder: string; signed: boolean }
 
 /**
  * A segment between two checkpoints, and the verifiers that passed or failed it. Segment 0 is the initialisation, if
- * the task has one. `firstStep` is a position in the task's schedule. `passedBy` leaves out verifiers that were
- * replaced, and those that failed another segment: such a verdict says nothing about the rest. In a tolerant task,
- * `magnitude` is the size of the segment's update, as the solver claims it. If every verifier must audit the segment,
- * `required` gives the reason: - `largest`: it has one of the largest updates. - `standstill`: it precedes a segment
- * whose update is zero. - `failed`: a verifier called it false, and was replaced. - `refuted`: a verifier reported on
- * it or called it correct, and lost a dispute about that.
+ * the task has one. `firstStep` is a position in the task's schedule. `vouchedBy` has the verifiers that stake on the
+ * segment being correct. `passedBy` has every verifier whose verdict covers the segment and does not fail it. That
+ * includes a verifier that was replaced, and one that stopped replaying when it failed another segment. In a tolerant
+ * task, `magnitude` is the size of the segment's update, as the solver claims it. If every verifier must audit the
+ * segment, `required` gives the reason: - `largest`: it has one of the largest updates. - `standstill`: it precedes a
+ * segment whose update is zero. - `failed`: a verifier called it false, and was replaced. - `refuted`: a verifier
+ * reported on it or called it correct, and lost a dispute about that.
  */
-export interface Segment { segment: number; firstStep: number; steps: number; start: string | null; end: string; magnitude: number | string | null; required: string | null; passedBy: Array<string>; failedBy: Array<string> }
+export interface Segment { segment: number; firstStep: number; steps: number; start: string | null; end: string; magnitude: number | string | null; required: string | null; vouchedBy: Array<string>; passedBy: Array<string>; failedBy: Array<string> }
 
 /**
  * A proof's wait for a pool with enough stake.

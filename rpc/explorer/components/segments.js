@@ -13,7 +13,7 @@ const SEVERITY_ORDER = ["plain", "audit", "passed", "failed"];
 /** Segment -> the state that it is drawn in. */
 export function stateOf(segment, audited) {
   if (segment.failedBy.length) return "failed";
-  if (segment.passedBy.length) return "passed";
+  if (segment.vouchedBy.length) return "passed";
   return audited.has(segment.segment) ? "audit" : "plain";
 }
 
@@ -122,7 +122,7 @@ const columns = [
   },
   { head: "Start state", hide: true, cell: (segment) => ui.hash(segment.start, { copy: "state root" }) },
   { head: "End state", cell: (segment) => ui.hash(segment.end, { copy: "state root" }) },
-  { head: "Passed by", cell: (segment) => accountLinks(segment.passedBy) },
+  { head: "Passed by", cell: (segment) => accountLinks(segment.vouchedBy) },
   { head: "Failed by", cell: (segment) => accountLinks(segment.failedBy) },
 ];
 

@@ -22,7 +22,7 @@ export const isSearching = ({ proof, model }) =>
 export function auditProgress({ proof, assurance, spec }) {
   if (assurance?.level !== "full")
     return `${proof.audits.filter((audit) => audit.status === "passed").length} of ${spec.verifiers} passed`;
-  const passed = proof.segments.filter((segment) => segment.passedBy.length).length;
+  const passed = proof.segments.filter((segment) => segment.vouchedBy.length).length;
   return `${format.grouped(passed)} of ${format.count(proof.segments.length, "segment")} passed`;
 }
 

@@ -46,8 +46,11 @@ def _queue_replays(ctx: Context, dispute: Dispute, game: Game) -> None:
 
 @PALLET.on_upgrade(8)
 def add_week_to_disputes(state: State) -> None:
-    """Fill up the clock of every worker that is in a dispute to a week."""
-    week = week_blocks(system.parameters(state))
+    """Fill up the clock of every worker that is in a dispute to a week. A development chain has no week to give."""
+    network = system.parameters(state)
+    if network.block.instant_finality:
+        return
+    week = week_blocks(network)
     for number in sorted(GAMES.keys(state)):
         dispute, game = require_open(state, number)
         is_worker = has_stake(state, dispute.task, dispute.challenger)

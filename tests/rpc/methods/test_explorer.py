@@ -118,7 +118,7 @@ def test_a_task_shows_its_segments_audits_and_payments(disputed_chain: DisputedT
     shown = disputed_chain.result("tasks_get", disputed_chain.task)
     assert shown["status"] == "settled"
     assert [segment["segment"] for segment in shown["proof"]["segments"]] == [0, 1, 2, 3]
-    assert all(segment["passedBy"] for segment in shown["proof"]["segments"])
+    assert all(segment["vouchedBy"] for segment in shown["proof"]["segments"])
     assert shown["proof"]["segments"][-1]["end"] == shown["finalRoot"]
     assert {payment["role"] for payment in shown["payments"]} >= {"solver", "verifier", "challenger", "treasury"}
     assert [dispute["dispute"] for dispute in shown["disputes"]] == [0]

@@ -439,3 +439,21 @@ def test_a_verifiers_owner_is_told_the_deadline_of_a_demand(homes: Homes) -> Non
     assert not homes.slashed(task)
     homes.wait(HOUR)
     assert homes.slashed(task) == {VERIFIER}
+
+
+@pytest.mark.extended
+def test_the_upgrade_leaves_the_clocks_of_a_development_chain_alone() -> None:
+    people = dict.fromkeys((SUBMITTER, SOLVER, VERIFIER), FUNDS)
+    with PalletMarket(Rules.of(7), "dev", people) as market:
+        market.solver(SOLVER, bond=BOND)
+        market.verifier(VERIFIER, bond=BOND)
+        market.set_conduct(SOLVER, false_segments=(2,))
+        market.submit(SUBMITTER, SMALL)
+        market.run(lambda: (dispute := market.rules.disputes.DISPUTES.get(market.state, 0)) and dispute.moves > 3)
+        for name in (SOLVER, VERIFIER):
+            market.set_conduct(name, offline=True)
+        before = market.rules.disputes.DISPUTES.get(market.state, 0)
+        assert before.defender_blocks < system.parameters(market.state).disputes.clock_blocks
+        market.upgrade(Rules.of(system.RULES_VERSION))
+        after = disputes.DISPUTES.get(market.state, 0)
+        assert (after.defender_blocks, after.deadline) == (before.defender_blocks, before.deadline)
