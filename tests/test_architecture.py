@@ -134,6 +134,7 @@ ROOMS: dict[str, tuple[str, ...]] = {
         "workers",
         "backend",
         "local",
+        "live",
         "submitter",
         "train",
         "api",
@@ -217,6 +218,7 @@ KEPT_APART = {
     "ml/train": (*MARKET, "ml.local"),
     "ml/backend": MARKET,
     "ml/local": MARKET,
+    "ml/live": MARKET,
     "ml/submitter": ("ml.local",),
 }
 """Package -> what it must not import, besides the rooms after it."""

@@ -20,9 +20,9 @@ from solvent.ml.certificates.segments import CannotReplay
 from solvent.ml.progress import stage
 from solvent.ml.training.bundle import SCALARS_FILE, Bundle
 from solvent.ml.training.datasets.data import data_root_of
+from solvent.ml.training.datasets.repeated_rows import map_samples
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.saved_models.input_files import name_samples, read_samples, read_scalars
-from solvent.ml.training.tensor_files import map_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, samples_layout
 from solvent.runtime.commitments import tensor_bytes, tensor_root
 from solvent.runtime.vm.job import DataSource
@@ -83,7 +83,7 @@ class InputFinder:
                 suppress(ArtifactError, OSError),
                 stage("hashing the samples", data.sample_count, "samples") as advance,
             ):
-                samples = map_tensors(path, layout)
+                samples = map_samples(path, layout)
                 if data_root_of(samples, data.fields, advance) == data.root:
                     self._samples[key] = samples
         return self._samples[key]

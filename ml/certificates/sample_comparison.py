@@ -17,7 +17,6 @@ from solvent.ml.progress import stage
 from solvent.ml.training.bundle import describe_local_layers
 from solvent.ml.training.datasets.data import data_root_of
 from solvent.ml.training.saved_models.input_files import read_samples
-from solvent.ml.training.tensor_files import map_file
 from solvent.ml.training.tensors import Layout, Tensors, layout_of, samples_layout
 from solvent.runtime.pallets.tasks import TaskSpec
 
@@ -32,7 +31,7 @@ read_data_root = attrgetter("record.data_root")
 def compare_samples(comparison: Comparison, folder: Path, spec: TaskSpec) -> None:
     """Compare a bundle's samples with those of a task, and add to the comparison."""
     data = spec.data
-    own = map_file(comparison.bundle.data_file)
+    own = comparison.bundle.map_samples()
     layout = samples_layout(data.fields, data.sample_count)
     if layout_of(own) != layout:
         comparison.contradict(f"{OTHER_DATA}: {_describe_layouts(layout_of(own), layout)}", read_data_root)

@@ -20,7 +20,7 @@ from solvent.certificates.records import SettledTask
 from solvent.certificates.redirects import TOKENIZER_FILE
 from solvent.certificates.score_findings import name_score
 from solvent.certificates.standings import has_training
-from solvent.ml.training.saved_models.input_files import name_samples, read_samples
+from solvent.ml.training.saved_models.input_files import has_samples, read_samples
 from solvent.ml.training.weights.start_weights import list_names
 from solvent.runtime.vm.shuffle import sample_index
 
@@ -85,7 +85,7 @@ def show_rows(verified: Verified) -> Iterator[str]:
     owners = {name_score(score): score.task for score in verified.scores}
     if has_training(verified.certified):
         tasks = reversed(list(verified.certified.lineage.values()))
-        first = next((task for task in tasks if (verified.folder / name_samples(task.spec)).exists()), None)
+        first = next((task for task in tasks if has_samples(verified.folder, task.spec)), None)
         if first is not None:
             owners = {"training": first} | owners
     vocabulary = None

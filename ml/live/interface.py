@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import contextmanager
-from contextvars import ContextVar
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
@@ -22,7 +21,7 @@ if TYPE_CHECKING:
     from solvent.ml.local.run import Finished
     from solvent.ml.training.tensors import Tensors
 
-type Loss = Callable[[torch.nn.Module, dict[str, torch.Tensor]], torch.Tensor]
+Loss = Callable[["torch.nn.Module", dict[str, "torch.Tensor"]], "torch.Tensor"]
 
 
 class StepRefused(SolventError):
@@ -47,7 +46,8 @@ class LiveSetup:
 
     model: torch.nn.Module
     optimizer: torch.optim.Optimizer
-    seed: int = 0
+    seed: int | None = None
+    """By default PyTorch's if the script has set it, and else a random one. `LiveTraining.setup` has the choice."""
     certify: Path | None = None
     """The folder that the caller means to write."""
     include_data: bool = False
@@ -70,7 +70,7 @@ class LiveBatch(NamedTuple):
     loss: Loss
     """Is only called to compile. It finds the modules in the modes that they have at that call of `step`."""
     fields: Mapping[str, np.ndarray]
-    """Arrays of any shapes, also without axes. They are copied, and the loss gets tensors of their dtypes."""
+    """Arrays of any shapes, also without axes. They are copied. The loss gets floats as float32."""
     clip_norm: float | None = None
     weight: float = 1.0
     """The factor of this loss in its update."""
@@ -80,9 +80,15 @@ class LiveTraining(Protocol):
     """Exact steps on one state. Open it before the first forward pass, which may move the model's buffers."""
 
     setup: LiveSetup
-    steps: int
-    """The steps that are done, which is the next one's number in the random streams."""
-    updates: int
+    """It has the seed, which `resume` may change."""
+
+    @property
+    def steps(self) -> int:
+        """The steps that are done, which is the next one's number in the random streams."""
+
+    @property
+    def updates(self) -> int:
+        """The whole updates that are done."""
 
     @property
     def name(self) -> str:
@@ -126,15 +132,16 @@ class LiveTraining(Protocol):
         """Free the memory, and the files of the finished task's bundle. The journal stays for `resume`."""
 
 
-type Opener = Callable[[LiveSetup], LiveTraining]
+Opener = Callable[[LiveSetup], LiveTraining]
 
-_OPENER = ContextVar[Opener | None]("live training", default=None)
+_openers: list[Opener] = []
+"""No context variable, since a script may train in a thread."""
 
 
 def open_training(setup: LiveSetup) -> LiveTraining:
     """Start a live training."""
-    if opener := _OPENER.get():
-        return opener(setup)
+    if _openers:
+        return _openers[-1](setup)
     from solvent.ml.live.training import LiveRun
 
     return LiveRun(setup)
@@ -143,8 +150,8 @@ def open_training(setup: LiveSetup) -> LiveTraining:
 @contextmanager
 def replacing_training(opener: Opener) -> Iterator[None]:
     """Let `open_training` call ``opener`` in this block."""
-    token = _OPENER.set(opener)
+    _openers.append(opener)
     try:
         yield
     finally:
-        _OPENER.reset(token)
+        _openers.pop()

@@ -195,7 +195,7 @@ class LocalRun:
 
     @cached_property
     def _runner(self) -> StepRunner:
-        schedules = _choose_fast_schedules(self._programs) if gpu_number(self._device) is None else None
+        schedules = choose_fast_schedules(self._programs) if gpu_number(self._device) is None else None
         executor = StepExecutor(self._programs, backend=self._backend, recompute=schedules)
         job = segment_job(self.spec, [b""], 1)
         return StepRunner(self._programs, job, read_inputs(self.bundle), executor=executor)
@@ -348,7 +348,7 @@ def _allocate_metrics(program: CheckedProgram, steps: int) -> Tensors:
     return {name: np.zeros((steps, *kind.shape), DTYPES[kind.dtype]) for name, kind in kinds.items()}
 
 
-def _choose_fast_schedules(steps: StepPrograms) -> list[Schedule] | None:
+def choose_fast_schedules(steps: StepPrograms) -> list[Schedule] | None:
     """Return the schedules of large steps that keep their activations, if there is memory for them."""
     memory = available_memory()
     if not any(map(prefers_recomputation, steps.programs)) or not compute_spare_memory(memory):

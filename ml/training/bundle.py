@@ -30,6 +30,7 @@ from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.halves import widen_halves
 from solvent.ml.progress import stage
 from solvent.ml.training.checkpoints.metric_log import list_reports
+from solvent.ml.training.datasets.repeated_rows import map_samples
 from solvent.ml.training.differences import Difference, Kind
 from solvent.ml.training.environment import Environment
 from solvent.ml.training.hashing import hash_tensors
@@ -222,6 +223,10 @@ class Bundle:
     def data_file(self) -> Path:
         """Return the path of the training samples. `data` loads them all into memory."""
         return self.folder / DATA_FILE
+
+    def map_samples(self) -> Tensors:
+        """Memory-map the training samples. Raises `ArtifactError`."""
+        return map_samples(self.data_file, samples_layout(self.record.fields, self.record.samples))
 
     @cached_property
     def data_blob(self) -> bytes:

@@ -22,8 +22,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment
 from solvent.ml.training.replay import Inputs
-from solvent.ml.training.tensor_files import map_tensors
-from solvent.ml.training.tensors import Tensors, samples_layout
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import choose_order
 from solvent.ml.training.weights.start_weights import Weights, describe_weights
 from solvent.runtime.codec import replace
@@ -166,8 +165,7 @@ def time_step(bundle: Bundle, train: CheckedProgram, init: CheckedProgram) -> fl
 def local_job(bundle: Bundle, train: CheckedProgram | StepPrograms, seed: int) -> tuple[Job, JobInputs]:
     """All steps of a task as one job, and what they read; weights and order follow from the seed."""
     record = bundle.record
-    layout = samples_layout(record.fields, record.samples)
-    fields = map_tensors(bundle.data_file, layout)
+    fields = bundle.map_samples()
     table = np.frombuffer(bundle.scalars, "<f4").reshape(record.steps, len(record.scalar_names))
     order = choose_order(record.scalar_names, hash_tagged(b"solvent:local", seed.to_bytes(8, "little")))
     source = DataSource(record.data_root, record.samples, record.fields, order, record.batch_size)

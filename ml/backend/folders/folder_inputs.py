@@ -126,8 +126,8 @@ class _Update:
             self.gone[path] = "learning rates"
 
     def _add_samples(self, spec: TaskSpec, bundles: list[Bundle]) -> None:
-        path = input_files.name_samples(spec)
-        if path in self.rows or path in self.withdrawn:
+        path = input_files.locate_samples(self.folder, spec)
+        if input_files.has_samples(self.staging, spec) or path in self.rows or path in self.withdrawn:
             return
         if not self.include_data:
             if (self.folder / path).is_file():
@@ -141,8 +141,7 @@ class _Update:
         if samples is None:
             self.gone[path] = "rows"
             return
-        input_files.write_samples(self.staging, spec, samples)
-        self.rows.add(path)
+        self.rows.add(input_files.write_samples(self.staging, spec, samples))
         self.gone.pop(path, None)  # another task with these rows may have lost them
 
     def _add_start(self, spec: TaskSpec, bundles: list[Bundle]) -> None:

@@ -59,7 +59,7 @@ def find_samples(bundles: Iterable[Bundle], spec: TaskSpec) -> Tensors | None:
     layout = samples_layout(data.fields, data.sample_count)
     for bundle in bundles:
         with suppress(ArtifactError, OSError):
-            samples = map_file(bundle.data_file) if bundle.data_file.exists() else read_selection(bundle.folder)
+            samples = bundle.map_samples() if bundle.data_file.exists() else read_selection(bundle.folder)
             with stage("hashing the samples", data.sample_count, "samples") as advance:
                 if data_root_of(require_layout(samples, layout), data.fields, advance) == data.root:
                     return samples

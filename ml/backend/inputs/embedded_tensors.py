@@ -20,6 +20,7 @@ from solvent.ml.capture.init.warm_start import inherit
 from solvent.ml.errors import InvalidRequest
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.bundle import RECORD_FILE, START_FILE, Bundle
+from solvent.ml.training.datasets.repeated_rows import list_distinct
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.precision.four_bit_levels import LEVELS
 from solvent.ml.training.tensor_files import map_file, write_tensors
@@ -130,7 +131,7 @@ def require_no_rows(bundle: Bundle, is_private: bool, include_data: bool) -> Non
 
 
 def _has_rows(constant: np.ndarray, bundle: Bundle) -> bool:
-    return any(_has_row_of(constant, samples) for samples in map_file(bundle.data_file).values())
+    return any(_has_row_of(constant, list_distinct(samples)) for samples in bundle.map_samples().values())
 
 
 def _has_row_of(constant: np.ndarray, samples: np.ndarray) -> bool:

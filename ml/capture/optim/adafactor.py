@@ -26,9 +26,9 @@ def kept_by_adafactor(options: Mapping[str, Any], shape: Shape) -> dict[str, Sha
     return {"rows": (*shape[:-1], 1), "columns": (*shape[:-2], 1, shape[-1])}
 
 
-def adafactor_columns(options: Mapping[str, Any], rates: np.ndarray) -> dict[str, np.ndarray]:
+def adafactor_columns(options: Mapping[str, Any], rates: np.ndarray, times: np.ndarray) -> dict[str, np.ndarray]:
     """Return min(lr, 1 / sqrt(t)), the new squares' weight t^beta2_decay, and 1 - lr * weight decay, from t = 1."""
-    steps = np.arange(1, len(rates) + 1, dtype=np.float64)
+    steps = times.astype(np.float64)
     columns = {RATE: np.minimum(rates, 1 / np.sqrt(steps)), WEIGHT: steps ** options["beta2_decay"]}
     return columns | ({DECAY: 1 - rates * options["weight_decay"]} if options["weight_decay"] else {})
 
@@ -65,9 +65,9 @@ def kept_by_transformers(options: Mapping[str, Any], shape: Shape) -> dict[str, 
     return means if options["beta1"] is None else means | {"momentum": shape}
 
 
-def transformers_columns(options: Mapping[str, Any], rates: np.ndarray) -> dict[str, np.ndarray]:
+def transformers_columns(options: Mapping[str, Any], rates: np.ndarray, times: np.ndarray) -> dict[str, np.ndarray]:
     """Return the learning rate, and the weight t^decay_rate of the latest squares; t counts from 1."""
-    steps = np.arange(1, len(rates) + 1, dtype=np.float64)
+    steps = times.astype(np.float64)
     return {RATE: rates, WEIGHT: steps ** options["decay_rate"]}
 
 

@@ -22,9 +22,8 @@ def kept_by_ademamix(options: Mapping[str, Any], shape: Shape) -> dict[str, Shap
     return {"means": (2, *shape), "square": shape}
 
 
-def ademamix_columns(options: Mapping[str, Any], rates: np.ndarray) -> dict[str, np.ndarray]:
+def ademamix_columns(options: Mapping[str, Any], rates: np.ndarray, times: np.ndarray) -> dict[str, np.ndarray]:
     """Return the rates of both means, sqrt(1 - beta2^t), 1 - beta3, and the decay. Alpha and beta3 may warm up."""
-    times = np.arange(1, len(rates) + 1)
     beta1, beta2, beta3 = options["betas"]
     alpha = options["alpha"] * np.minimum(times / (options["t_alpha"] or 1), 1)
     slow_beta = np.full(len(rates), beta3)

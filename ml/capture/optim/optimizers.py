@@ -38,6 +38,7 @@ from solvent.ml.capture.optim.updates import (
     Columns,
     Definition,
     Group,
+    Options,
     momentum_of,
     with_momentum,
 )
@@ -301,14 +302,19 @@ def _compute_scalars(
     """Return the scalars of update ``first`` of each step, in a training that runs only these ``steps``."""
     updates = np.add.outer(np.asarray(steps) * updates_per_step, np.arange(updates_per_step)).ravel()
     momentum = momentum_of(options)
-    scheduled: Columns = {}
     if isinstance(momentum, np.ndarray):
-        momentum = momentum[updates]
-        scheduled[MOMENTUM] = 1 - momentum if "betas" in options else momentum
-        options = with_momentum(options, np.pad(momentum, (earlier_updates, 0), "edge"))
-    with_earlier = definition.columns(options, np.pad(lrs[updates], (earlier_updates, 0), "edge"))
-    own = {name: column[earlier_updates:] for name, column in with_earlier.items()} | scheduled
+        options = with_momentum(options, momentum[updates])
+    own = compute_columns(definition, options, lrs[updates], earlier_updates + np.arange(1, len(updates) + 1))
     return {name: column[first::updates_per_step] for name, column in own.items()}
+
+
+def compute_columns(definition: Definition, options: Options, rates: np.ndarray, times: np.ndarray) -> Columns:
+    """Return the step scalars of the updates with the numbers ``times``, which count from 1."""
+    columns = definition.columns(options, rates, times)
+    momentum = momentum_of(options)
+    if isinstance(momentum, np.ndarray):
+        columns[MOMENTUM] = 1 - momentum if "betas" in options else momentum
+    return columns
 
 
 def _no_such_momentum(kind: Kind, which: str) -> UnsupportedOptimizer:

@@ -169,7 +169,8 @@ def _radam(update: _Update) -> Scalars:
     rate = update.rate / update.correction(0)
     # The variance is first used at step 6 if beta2 is near 1, later if it is smaller, and never up to 2/3.
     options = {**update.options, "betas": (0.0, beta2)}  # a scheduled beta1 has the length of the training
-    rectified_steps = np.flatnonzero(DEFINITIONS[torch.optim.RAdam].columns(options, np.ones(200))[ROOT]) + 1
+    times = np.arange(1, 201)
+    rectified_steps = times[DEFINITIONS[torch.optim.RAdam].columns(options, np.ones(len(times)), times)[ROOT] != 0]
     if not len(rectified_steps):
         return {RATE: rate, ROOT: time.lift(0.0)}
 
@@ -285,10 +286,10 @@ def _list_kept(kind: Kind, options: Options, shape: Shape) -> dict[str, Shape]:
     return counters | DEFINITIONS[kind].kept(options, shape)
 
 
-def _compute_columns(kind: Kind, options: Options, rates: np.ndarray) -> Columns:
+def _compute_columns(kind: Kind, options: Options, rates: np.ndarray, times: np.ndarray) -> Columns:
     """Return the step scalars that do not depend on a count."""
     columns = {BASE_RATE: rates}
-    decay = DEFINITIONS[kind].columns(options, rates).get(DECAY)
+    decay = DEFINITIONS[kind].columns(options, rates, times).get(DECAY)
     if decay is not None and kind is not torch.optim.ASGD:
         columns[DECAY] = decay
     if "betas" in options and isinstance(options["betas"][0], np.ndarray):

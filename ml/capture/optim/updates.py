@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from typing import Any
 
 import numpy as np
@@ -81,7 +82,8 @@ class Definition:
     """An optimizer. ``kept`` gives a parameter's state tensors and shapes, ``columns`` the step scalars."""
 
     kept: Callable[[Options, Shape], dict[str, Shape]]
-    columns: Callable[[Options, np.ndarray], Columns]
+    columns: Callable[[Options, np.ndarray, np.ndarray], Columns]
+    """Takes the learning rates of some updates, and their numbers, which count from 1."""
     update: Update
 
 
@@ -192,15 +194,15 @@ def _sgd_by_formula(formula: Formula, p: Operand, g: Operand, kept: list[Operand
     return [buffer, step(SUB, p, step(MUL, formula.scalar(RATE), direction))]
 
 
-def _rate(options: Options, rates: np.ndarray) -> Columns:
+def _rate(options: Options, rates: np.ndarray, times: np.ndarray) -> Columns:
     return {RATE: rates}
 
 
-def _sgd_columns(options: Options, rates: np.ndarray) -> Columns:
+def _sgd_columns(options: Options, rates: np.ndarray, times: np.ndarray) -> Columns:
     """Return SGD's step scalars. With dampening, the momentum begins with the whole gradient."""
     if not options["dampening"] or not np.any(options["momentum"]):
         return {RATE: rates}
-    return {RATE: rates, SHARE: np.array([1.0] + [1 - options["dampening"]] * (len(rates) - 1))}
+    return {RATE: rates, SHARE: np.where(times == 1, 1.0, 1 - options["dampening"])}
 
 
 def _decay(options: Options, rates: np.ndarray) -> Columns:
@@ -209,9 +211,9 @@ def _decay(options: Options, rates: np.ndarray) -> Columns:
     return {DECAY: 1 - rates * options["weight_decay"]} if decoupled else {}
 
 
-def _adam_columns(options: Options, rates: np.ndarray) -> Columns:
+def _adam_columns(options: Options, rates: np.ndarray, times: np.ndarray) -> Columns:
     """lr / (1 - beta1^t) and sqrt(1 - beta2^t); t counts from 1."""
-    times, (beta1, beta2) = np.arange(1, len(rates) + 1), options["betas"]
+    beta1, beta2 = options["betas"]
     return {RATE: rates / (1 - beta1**times), ROOT: np.sqrt(1 - beta2**times)} | _decay(options, rates)
 
 
@@ -227,9 +229,9 @@ def _adam(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list
     return [m, v, *largest, step(SUB, p, step(MUL, formula.scalar(RATE), direction))]
 
 
-def _adamax_columns(options: Options, rates: np.ndarray) -> Columns:
+def _adamax_columns(options: Options, rates: np.ndarray, times: np.ndarray) -> Columns:
     """lr / (1 - beta1^t); t counts from 1."""
-    return {RATE: rates / (1 - options["betas"][0] ** np.arange(1, len(rates) + 1))}
+    return {RATE: rates / (1 - options["betas"][0] ** times)}
 
 
 def _adamax(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
@@ -249,16 +251,20 @@ def nadam_momenta(options: Options, steps: int) -> np.ndarray:
     return beta1 * (1 - 0.5 * 0.96 ** (np.arange(1, steps + 1) * decay))
 
 
-def _nadam_columns(options: Options, rates: np.ndarray) -> Columns:
+@lru_cache(maxsize=4)
+def _tabulate_nadam(beta1: float, decay: float, steps: int) -> tuple[np.ndarray, np.ndarray]:
+    """Return NAdam's first momenta, and their running product."""
+    momenta = nadam_momenta({"betas": (beta1,), "momentum_decay": decay}, steps)
+    return momenta, np.cumprod(momenta)
+
+
+def _nadam_columns(options: Options, rates: np.ndarray, times: np.ndarray) -> Columns:
     """Return the rates of the gradient and of its mean, 1 - beta2^t, and the decay; t counts from 1."""
-    momenta = nadam_momenta(options, len(rates) + 1)
-    times = np.arange(1, len(rates) + 1)
-    now = momenta[:-1]
-    following = momenta[1:]
-    products = np.cumprod(momenta)
+    steps = 1 << int(times.max(initial=0)).bit_length()  # a live training asks for each update by itself
+    momenta, products = _tabulate_nadam(float(options["betas"][0]), float(options["momentum_decay"]), steps)
     columns = {
-        RATE: rates * (1 - now) / (1 - products[:-1]),
-        AHEAD: rates * following / (1 - products[1:]),
+        RATE: rates * (1 - momenta[times - 1]) / (1 - products[times - 1]),
+        AHEAD: rates * momenta[times] / (1 - products[times]),
         CORRECTION: 1 - options["betas"][1] ** times,
     }
     return columns | _decay(options, rates)
@@ -275,9 +281,9 @@ def _nadam(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> lis
     return [m, v, step(SUB, p, step(DIV, step(MUL, formula.scalar(AHEAD), m), root))]
 
 
-def _radam_columns(options: Options, rates: np.ndarray) -> Columns:
+def _radam_columns(options: Options, rates: np.ndarray, times: np.ndarray) -> Columns:
     """Return lr / (1 - beta1^t), and sqrt(1 - beta2^t) times the rectification (0 until that applies), from t = 1."""
-    times, (beta1, beta2) = np.arange(1, len(rates) + 1), options["betas"]
+    beta1, beta2 = options["betas"]
     limit = 2 / (1 - beta2) - 1
     correction = 1 - beta2**times
     length = limit - 2 * times * beta2**times / correction
@@ -320,9 +326,9 @@ def _rmsprop(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> l
     return [*next_state, buffer, step(SUB, p, step(MUL, formula.scalar(RATE), buffer))]
 
 
-def _adagrad_columns(options: Options, rates: np.ndarray) -> Columns:
+def _adagrad_columns(options: Options, rates: np.ndarray, times: np.ndarray) -> Columns:
     """lr / (1 + (t - 1) lr_decay); t counts from 1."""
-    return {RATE: rates / (1 + np.arange(len(rates)) * options["lr_decay"])}
+    return {RATE: rates / (1 + (times - 1) * options["lr_decay"])}
 
 
 def _adagrad(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
@@ -346,11 +352,11 @@ def _adadelta(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> 
     return [v, formula.mean_square(kept[1], delta, rho), step(SUB, p, step(MUL, formula.scalar(RATE), delta))]
 
 
-def _asgd_columns(options: Options, rates: np.ndarray) -> Columns:
+def _asgd_columns(options: Options, rates: np.ndarray, times: np.ndarray) -> Columns:
     """lr / (1 + lambd lr t)^alpha, the decay by it, and 1 / max(1, t - t0); t counts from 0."""
-    times = np.arange(len(rates))
-    eta = rates / (1 + options["lambd"] * rates * times) ** options["alpha"]
-    return {RATE: eta, DECAY: 1 - options["lambd"] * eta, SHARE: 1 / np.maximum(1, times - options["t0"])}
+    done = times - 1
+    eta = rates / (1 + options["lambd"] * rates * done) ** options["alpha"]
+    return {RATE: eta, DECAY: 1 - options["lambd"] * eta, SHARE: 1 / np.maximum(1, done - options["t0"])}
 
 
 def _asgd(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
@@ -381,8 +387,8 @@ def _rprop(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> lis
     return [g, size, step(ADD, step(SUB, p, down), up)]
 
 
-def _decoupled_adam_columns(options: Options, rates: np.ndarray) -> Columns:
-    return _adam_columns({**options, "decoupled_weight_decay": True}, rates)
+def _decoupled_adam_columns(options: Options, rates: np.ndarray, times: np.ndarray) -> Columns:
+    return _adam_columns({**options, "decoupled_weight_decay": True}, rates, times)
 
 
 def _lion(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
@@ -408,7 +414,7 @@ def _kept_by_rmsprop(options: Options) -> tuple[str, ...]:
     return "square", *["mean"] * options["centered"], *["momentum"] * bool(np.any(options["momentum"]))
 
 
-def _rate_and_decay(options: Options, rates: np.ndarray) -> Columns:
+def _rate_and_decay(options: Options, rates: np.ndarray, times: np.ndarray) -> Columns:
     return {RATE: rates} | ({DECAY: 1 - rates * options["weight_decay"]} if options["weight_decay"] else {})
 
 

@@ -21,10 +21,12 @@ SMALL_BYTES = 16 * 1024
 """A value up to this size is kept until the end of the step, so that its reader separates no nodes that run as one."""
 
 
-def with_reports(step: CheckedProgram, traced: CheckedProgram) -> Program:
+def with_reports(step: CheckedProgram, traced: CheckedProgram, gas_share: float | None = None) -> Program:
     """Return a form of a training step with those reports of the ``traced`` step that are cheap enough.
 
     The reports of the loss are added all or none, since some are the weights of the others.
+
+    :param gas_share: replaces `MAX_GAS_SHARE`.
     """
     matches = _match_values(traced, step)
     reports = {entry.name: entry.value for entry in traced.metrics if entry.name.startswith(REPORT)}
@@ -34,7 +36,7 @@ def with_reports(step: CheckedProgram, traced: CheckedProgram) -> Program:
     chosen: dict[str, int] = {}
     for group in (of_loss, of_gradients):
         added = _list_missing_nodes(traced, (chosen | group).values(), matches)
-        if sum(traced.node_gas[node] for node in added) < MAX_GAS_SHARE * step.gas:
+        if sum(traced.node_gas[node] for node in added) < (gas_share or MAX_GAS_SHARE) * step.gas:
             chosen |= group
     return _insert(step, traced, chosen, matches)
 

@@ -22,10 +22,12 @@ from solvent.ml.training.datasets.dtypes import narrow, type_in_torch
 from solvent.ml.training.datasets.errors import DataMalformed as DataMalformed
 from solvent.ml.training.datasets.errors import DataMissing as DataMissing
 from solvent.ml.training.datasets.npz import read_npz
+from solvent.ml.training.datasets.repeated_rows import RepeatedRows
 from solvent.ml.training.large_arrays import LARGE, allocate_array, read_in_pieces
 from solvent.ml.training.paged_trees import PagedTree
 from solvent.runtime.codec import Hash
 from solvent.runtime.commitments import sample_roots
+from solvent.runtime.hashing import HASH_BYTES, split_hashes
 from solvent.runtime.trees import Tree, climb, depth_of, root_of
 from solvent.runtime.vm.job import DataSource, Field
 
@@ -39,6 +41,8 @@ SPLIT_MARK = re.compile("^(train|test)_|_(train|test)$")
 """The parts of an array's name that mark its split."""
 REPORTED_SAMPLES = 256
 """Samples that are hashed between two reports of progress."""
+HASHED_LEVELS = 12
+"""Levels of the data tree that are hashed in one call."""
 TOP_LEVELS = 10
 """Levels of the data tree that are kept in memory. A page below them has at most 1/512 of the leaves."""
 TEST_FRACTION = 5
@@ -173,15 +177,38 @@ def data_root_of(
     arrays: Mapping[str, Array], fields: tuple[Field, ...], advance: Callable[[int], None] = lambda _: None
 ) -> Hash:
     """Compute the root of `data_tree_of` for data of any size. ``advance`` gets the number of hashed samples."""
+    width = _count_leaves(arrays, fields)
+    if not width:
+        return root_of(())
+    levels = min(depth_of(width), HASHED_LEVELS)
+    page_bytes = HASH_BYTES << levels
+    pages = []
+    leaves = b""
+    done = 0
+    columns = [_hash_blocks(arrays[field.name]) for field in fields]
+    for blocks in zip(*columns, strict=True):
+        leaves += np.stack(blocks, axis=1).tobytes()
+        whole = len(leaves) - len(leaves) % page_bytes
+        pages += split_hashes(climb(leaves[:whole], levels)) if whole else []
+        leaves = leaves[whole:]
+        done += len(blocks[0])
+        advance(done)
+    pages += [climb(leaves, levels)] if leaves else []
+    return Tree(pages, levels).root
 
-    def leaves() -> Iterator[bytes]:
-        roots, done = _sample_roots(arrays, fields), 0
-        while some := list(islice(roots, REPORTED_SAMPLES * len(fields))):
-            done += len(some) // len(fields)
-            advance(done)
-            yield from some
 
-    return root_of(leaves())
+def _hash_blocks(column: Array | RepeatedRows) -> Iterator[Array]:
+    """Yield the roots of a field's samples, as rows of bytes, `REPORTED_SAMPLES` at a time."""
+    if isinstance(column, RepeatedRows):  # each row is hashed once
+        distinct = allocate_array((len(column.rows), HASH_BYTES), np.uint8)
+        for number, block in enumerate(_hash_blocks(column.rows)):
+            distinct[number * REPORTED_SAMPLES :][: len(block)] = block
+        for first in range(0, len(column), REPORTED_SAMPLES):
+            yield distinct.take(column.index[first : first + REPORTED_SAMPLES], axis=0)
+        return
+    roots = _field_roots(np.ascontiguousarray(column))
+    while some := b"".join(islice(roots, REPORTED_SAMPLES)):
+        yield np.frombuffer(some, np.uint8).reshape(-1, HASH_BYTES)
 
 
 def _sample_roots(arrays: Mapping[str, Array], fields: tuple[Field, ...]) -> Iterator[bytes]:

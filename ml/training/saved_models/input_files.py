@@ -25,6 +25,7 @@ from solvent.certificates.weights import Leaf
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.progress import stage
 from solvent.ml.training.datasets.data import data_root_of
+from solvent.ml.training.datasets.repeated_rows import join_rows, split_rows, with_indices
 from solvent.ml.training.environment import Environment
 from solvent.ml.training.hashing import hash_tensors, note_root
 from solvent.ml.training.large_arrays import page_out
@@ -53,7 +54,9 @@ from solvent.runtime.pallets.tasks import TaskSpec
 FOLDER = f"{INPUTS_FOLDER}/inputs"
 NAME_BYTES = 12
 """How much of a hash a file's name has."""
-OWN_NAME = re.compile(rf"(data|scalars|start|environment)-[0-9a-f]{{{2 * NAME_BYTES}}}\.(safetensors|bin|json)")
+OWN_NAME = re.compile(
+    rf"(data|scalars|start|environment)-[0-9a-f]{{{2 * NAME_BYTES}}}\.(safetensors|distinct|bin|json)"
+)
 
 
 def _name(kind: str, digest: bytes, suffix: str) -> str:
@@ -63,6 +66,22 @@ def _name(kind: str, digest: bytes, suffix: str) -> str:
 def name_samples(spec: TaskSpec) -> str:
     """Return the path of a task's samples in a folder."""
     return _name("data", spec.data_blob, "safetensors")
+
+
+def name_distinct_samples(spec: TaskSpec) -> str:
+    """Return the path of a task's samples if rows are stored once. Releases up to 0.7 would call that malformed."""
+    return _name("data", spec.data_blob, "distinct")
+
+
+def locate_samples(folder: Path, spec: TaskSpec) -> str:
+    """Return the path of the file in which a folder has a task's samples, or else `name_samples`."""
+    paths = (name_samples(spec), name_distinct_samples(spec))
+    return next((path for path in paths if os.path.lexists(folder / path)), paths[0])
+
+
+def has_samples(folder: Path, spec: TaskSpec) -> bool:
+    """Return whether a folder has a file for a task's samples."""
+    return (folder / locate_samples(folder, spec)).is_file()
 
 
 def name_scalars(spec: TaskSpec) -> str:
@@ -90,20 +109,26 @@ def list_input_files(folder: Path, kind: str = "*") -> set[str]:
     return {f"{FOLDER}/{path.name}" for path in (folder / FOLDER).glob(f"{kind}-*") if OWN_NAME.fullmatch(path.name)}
 
 
-def write_samples(folder: Path, spec: TaskSpec, samples: Tensors) -> None:
-    """Write a task's samples, piece by piece."""
-    write_tensors(folder / name_samples(spec), samples)
+def write_samples(folder: Path, spec: TaskSpec, samples: Tensors) -> str:
+    """Write a task's samples, piece by piece, and return their path. Rows that are given once are stored once."""
+    stored = split_rows(samples)
+    path = name_samples(spec) if stored.keys() == samples.keys() else name_distinct_samples(spec)
+    write_tensors(folder / path, stored)
+    return path
 
 
 def read_samples(folder: Path, spec: TaskSpec) -> Tensors | None:
     """Memory-map a task's samples, and check their root."""
-    path = name_samples(spec)
+    path = locate_samples(folder, spec)
     if not os.path.lexists(folder / path):
         return None
     data = spec.data
     layout = samples_layout(data.fields, data.sample_count)
     with _reading(path):
-        samples = require_layout(_map(folder, path, layout), layout)
+        if path == name_samples(spec):
+            samples = require_layout(_map(folder, path, layout), layout)
+        else:
+            samples = join_rows(_map(folder, path, with_indices(layout)), layout)
     with stage("hashing the samples", data.sample_count, "samples") as advance:
         root = data_root_of(samples, data.fields, advance)
     require(root == data.root, f"{quote(path)} has other samples than the certified task")

@@ -17,7 +17,7 @@ from solvent.certificates.standings import has_training, list_vouched, resumes_o
 from solvent.certificates.verifying import find_weights_file, verify_unanchored
 from solvent.certificates.weights import name_model, read_file_format
 from solvent.ml.training.saved_models.evaluations import list_evaluations, read_certified, read_leaves
-from solvent.ml.training.saved_models.input_files import name_samples, name_start_tensors, read_start_leaves
+from solvent.ml.training.saved_models.input_files import has_samples, name_start_tensors, read_start_leaves
 from solvent.ml.training.tensor_files import map_file
 from solvent.runtime.pallets.tasks import EXACT
 
@@ -50,7 +50,7 @@ def suggest_verification(folder: Path) -> str:
     replay = ["--replay", "all", *(["--base", base] if base else [])]
     trainings = certified.lineage.values() if has_training(certified) else ()
     with_own_rows = [task for task in trainings if not resumes_origin(certified, task)]
-    has_rows = all((folder / name_samples(task.spec)).is_file() for task in (*with_own_rows, *scores))
+    has_rows = all(has_samples(folder, task.spec) for task in (*with_own_rows, *scores))
     is_exact = all(task.spec.mode == EXACT for task in trainings)
     if has_rows and is_exact and (base or not lacks_weights):
         options = replay

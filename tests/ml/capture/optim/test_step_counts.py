@@ -233,6 +233,6 @@ def test_the_computed_scalars_are_those_of_the_table_early_and_late(kind: Any, b
     computed = {name: scalar.ref.value for name, scalar in step_counts.FORMULAS[kind](update).items()}
     checked = check_program(builder.program({}, computed))
     found = Executor(checked).run_step({}, standalone_job(checked), 0, {"counts": counts.astype("f4")}, ()).metrics
-    table = DEFINITIONS[kind].columns(options, np.full(200_000, 0.01))
+    table = DEFINITIONS[kind].columns(options, np.full(200_000, 0.01), np.arange(1, 200_001))
     for name in computed:
         np.testing.assert_allclose(found[name], table[name][counts], rtol=5e-6)

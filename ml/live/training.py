@@ -1,0 +1,350 @@
+"""`LiveRun`: a training that runs each exact step as its batch arrives, and ends as one ordinary task.
+
+The `Catalog` has the program for a batch, the `Engine` runs it, and the `Journal` keeps what it has read.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import secrets
+import shutil
+import tempfile
+import weakref
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import IO
+
+from solvent.certificates.records import verify_evidence
+from solvent.ml.backend.folders.certified_folder import CertifiedFolder, refuse_folder
+from solvent.ml.backend.inputs.cache_holds import read_limit
+from solvent.ml.backend.inputs.embedded_tensors import require_no_rows
+from solvent.ml.backend.objects.seeds import TASK_SEEDS, find_user_seed
+from solvent.ml.capture.optim.optimizers import validate_definition
+from solvent.ml.errors import InvalidRequest
+from solvent.ml.live import finishing, resuming
+from solvent.ml.live.catalog import Catalog
+from solvent.ml.live.checkpoints import is_checkpoint
+from solvent.ml.live.compiling import Compiled
+from solvent.ml.live.engine import Engine, compute_mark
+from solvent.ml.live.interface import DiskTooSmall, LiveBatch, LiveSetup, StepRefused, TooManyPrograms
+from solvent.ml.live.journal import Journal, Step
+from solvent.ml.live.journal_folders import (
+    MANIFEST_FILE,
+    create_folder,
+    delete_journal,
+    journals_folder,
+    list_saved,
+    prune_journals,
+)
+from solvent.ml.live.limits import Disk, Length
+from solvent.ml.live.mirrors import MODEL, find_different, list_mirrors
+from solvent.ml.live.plan import LiveProgram, Plan, join_live_programs
+from solvent.ml.local.folders import write_local_folder
+from solvent.ml.local.run import SAVE_SECONDS, STOP_SECONDS, Finished
+from solvent.ml.training.bundle import save_hyperparameters, save_seed
+from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
+from solvent.ml.training.hashing import hash_tensors
+from solvent.ml.training.saved_models.folder_update import EarlierResult
+from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.updates import ENDS, SCALE, WEIGHT
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.vm.plan import MAX_PROGRAMS
+from solvent.text.terminal import print_line
+
+BUNDLE_PREFIX = "task-"
+KEPT_JOURNALS = 4
+"""So many saved journals stay, however large they are."""
+RESUMING = "Resuming: the model has the state of a saved recording after {updates:,} updates, so that continues."
+
+
+class LiveRun:
+    """A `solvent.ml.live.interface.LiveTraining` on this machine's CPU. Mutable.
+
+    :param is_kept: whether it may be saved and resumed. If not, its journal is in a temporary folder.
+    """
+
+    def __init__(self, setup: LiveSetup, is_kept: bool = True) -> None:
+        validate_definition(setup.optimizer)
+        certify = CertifiedFolder.of(setup.certify, None, setup.include_data).path
+        seed = find_user_seed(setup.seed, None)
+        self.setup = replace(setup, certify=certify, seed=secrets.randbelow(TASK_SEEDS) if seed is None else seed)
+        self.updates = 0
+        self._is_kept = is_kept
+        if is_kept:
+            prune_journals(read_limit(), KEPT_JOURNALS)
+            folder, lock = create_folder()
+        else:
+            folder, lock = Path(tempfile.mkdtemp(prefix="solvent-")), None
+        self._leave = weakref.finalize(self, _leave, folder, lock, os.getpid())
+        self._journal = Journal(folder)
+        self._catalog = Catalog(self.setup, self._journal)
+        self._engine: Engine | None = None
+        self._position = 0
+        """The steps of the present update that are done."""
+        self._update_skippable: tuple[str, ...] = ()
+        self._indices: dict[int, tuple[LiveProgram, int]] = {}
+        """By identity, the programs that steps have run, each with its place in the plan."""
+        self._marked: list[str] = []
+        self._length = Length()
+        self._disk = Disk(self.setup)
+
+    @property
+    def name(self) -> str:
+        return self._journal.folder.name
+
+    @property
+    def steps(self) -> int:
+        return len(self._journal)
+
+    # -- Steps --------------------------------------------------------------------------------------------------------
+
+    def prepare(self, batch: LiveBatch, count: int = 1) -> None:
+        self._find(batch, count)
+
+    def step(self, batch: LiveBatch, position: int = 0, count: int = 1) -> Tensors:
+        if position != self._position or position >= count:
+            raise InvalidRequest(f"step {position} of {count} cannot follow {self._position} steps of an update")
+        compiled = self._find(batch, count)
+        program = compiled.program
+        is_last = position + 1 == count
+        scalars = compiled.scalars.compute(self.setup.optimizer.param_groups, self.updates)
+        scalars |= {WEIGHT: batch.weight, ENDS: float(is_last), SCALE: count / (position + 1)}
+        fields, scalars = self._admit(dict(batch.fields), {name: scalars[name] for name in program.scalar_names})
+        rows = [cut.to_rows(fields[cut.name]) for cut in program.cuts]
+        if position and program.skippable != self._update_skippable:
+            raise StepRefused("this batch gives other parameters a gradient than the earlier ones of its update")
+        self._update_skippable = program.skippable
+
+        index = self._make_room(program)
+        engine = self._reach(self.steps)
+        numbers = [scalars[name] for name in program.scalar_names]
+        metrics = engine.advance(index, rows, numbers)
+        step = self.steps + 1
+        if is_checkpoint(step):
+            self._journal.add_roots(step, hash_tensors(engine.list_changing()))
+        mark = compute_mark([engine.state[name] for name in self._marked]) if is_last else 0
+        self._journal.add(Step(index, rows, numbers, metrics["loss"].item(), is_last, mark))
+        self._position = 0 if is_last else position + 1
+        self.updates += is_last
+        if is_last and engine.unsaved_seconds >= SAVE_SECONDS:
+            engine.save(SAVE_SECONDS, is_interim=True)
+        return metrics
+
+    def _admit(self, fields: Tensors, scalars: dict[str, float]) -> tuple[Tensors, dict[str, float]]:
+        """Return the fields and scalars that the next step runs with. A reader's check takes those of a folder."""
+        return fields, scalars
+
+    def state(self) -> Tensors:
+        return dict(self._reach(self.steps).state)
+
+    def recorded(self, step: int) -> Tensors | None:
+        if not 0 <= step < self.steps:
+            return None
+        (done,) = self._journal.read(range(step, step + 1))
+        cuts = self._journal.programs[done.program].cuts
+        return {cut.name: cut.from_rows(rows) for cut, rows in zip(cuts, done.rows, strict=True)}
+
+    def _find(self, batch: LiveBatch, count: int) -> Compiled:
+        if self._engine is None:
+            _validate_kept(self.setup)
+        compiled = self._catalog.find(batch, count, self.updates)
+        if self._engine is None:
+            self._begin(compiled.program)
+        return compiled
+
+    def _begin(self, program: LiveProgram) -> None:
+        first = self._catalog.first
+        assert first is not None
+        assert self.setup.seed is not None
+        _validate_owner(self.setup, first.start_root)
+        plan = join_live_programs([program], first.record.init)
+        self._journal.facts |= {
+            "seed": self.setup.seed,
+            "objects": resuming.describe_objects(self.setup),
+            "start": resuming.describe_start(first),
+        }
+        self._marked = resuming.list_marked(self._journal)
+        self._engine = Engine(self._journal, first, self.setup.seed, plan)
+
+    def _reach(self, step: int) -> Engine:
+        engine = self._engine
+        if engine is None:
+            raise InvalidRequest("a live training has no state before its first program")
+        if engine.step != step:
+            engine.reach(step)
+        return engine
+
+    def _make_room(self, program: LiveProgram) -> int:
+        """Return a program's place in the plan, which gets it if necessary. Raises `StepRefused`."""
+        journal, engine = self._journal, self._engine
+        assert engine is not None
+        if journal.is_block_full:
+            with _writing(journal):
+                journal.flush()
+            self._disk.validate(journal, engine.plan)
+        if id(program) in self._indices:
+            _, index = self._indices[id(program)]
+            self._length.validate(journal, engine.plan, index)
+            return index
+
+        known = [(own.code, own.cuts) for own in journal.programs]
+        index = known.index((program.code, program.cuts)) if (program.code, program.cuts) in known else len(known)
+        plan = engine.plan if index < len(known) else self._extend_plan(program)
+        self._length.validate(journal, plan, index)
+        if not self._indices and self.steps:
+            self._validate_resumed()
+        if plan is not engine.plan:
+            engine.adopt(plan)
+        if index == len(known):
+            with _writing(journal):
+                journal.add_program(program)
+        self._catalog.note_used(program.scalar_names)
+        self._indices[id(program)] = (program, index)
+        return index
+
+    def _extend_plan(self, program: LiveProgram) -> Plan:
+        engine = self._engine
+        assert engine is not None
+        programs = (*self._journal.programs, program)
+        if len(programs) > MAX_PROGRAMS:
+            shapes = ", ".join(f"{cut.name} {list(cut.shape)}" for cut in program.cuts)
+            raise TooManyPrograms(
+                f"a task has at most {MAX_PROGRAMS} programs, and this step, with {shapes}, needs another. Each shape "
+                "of a batch needs one, and so does each change of the loss or of the optimizer's options. Pad the "
+                "batches to a few lengths, and pass numbers that change to the model as tensors"
+            )
+        if programs == engine.plan.programs:
+            return engine.plan
+        kinds = {name: kind for name, _, kind in check_bytes(engine.plan.init).state}
+        for name, _, kind in program.checked.state:
+            if kinds.get(name, kind if name in program.constants else None) != kind:
+                raise StepRefused(
+                    f"this step keeps {name} {list(kind.shape)}, which the first did not. All steps of a task keep the "
+                    "same tensors: certify each phase in a folder of its own"
+                )
+        return join_live_programs(programs, engine.first.record.init)
+
+    def _validate_resumed(self) -> None:
+        """The caller may have named its further state only after `resume`."""
+        engine = self._reach(self.steps)
+        changing = engine.list_changing()
+        frozen = {name: tensor for name, tensor in self.setup.kept.items() if name not in changing}
+        if name := find_different(frozen, engine.state):
+            raise StepRefused(f"{name} has other values than in the recording that this training continues")
+
+    # -- Saving and resuming ------------------------------------------------------------------------------------------
+
+    def save(self) -> None:
+        if not self._is_kept or not self.updates:
+            return
+        assert self._engine is not None
+        if self._journal.facts.get("saved_updates") != self.updates:
+            self._journal.facts["saved_updates"] = self.updates
+            with _writing(self._journal):
+                self._journal.save()
+        if not self._position and self._engine.step == self.steps:
+            self._engine.save(STOP_SECONDS, is_interim=False)
+
+    def resume(self, name: str | None = None, update: int | None = None) -> bool:
+        if self.steps:
+            raise InvalidRequest("a live training can only resume before its first step")
+        if name is not None and not re.fullmatch("[0-9a-f]{32}", name):
+            raise InvalidRequest(f"{name!r} is not the name of a recording")
+        folders = list_saved() if self._is_kept else []
+        folders = [folder for folder in folders if name is None or folder == journals_folder() / name]
+        objects = resuming.describe_objects(self.setup) if folders else ""
+        found = (resuming.resume_journal(folder, self.setup, objects, update) for folder in folders)
+        resumed = next(filter(None, found), None)
+        if resumed is None:
+            return False
+        self.close()
+        self._engine, lock, self.updates = resumed
+        self._journal = resumed.engine.journal
+        self._leave = weakref.finalize(self, _leave, self._journal.folder, lock, os.getpid())
+        self.setup = replace(self.setup, seed=self._journal.facts["seed"])
+        self._catalog = Catalog(self.setup, self._journal)
+        self._marked = resuming.list_marked(self._journal)
+        _validate_owner(self.setup, resumed.engine.first.start_root)
+        print_line(RESUMING.format(updates=self.updates))
+        return True
+
+    def find_update(self) -> int | None:
+        if self._engine is None or not self.updates:
+            return None
+        mirrors = list_mirrors(self.setup.model)
+        return resuming.find_update(self._engine, resuming.list_candidates(self._journal, mirrors), mirrors)
+
+    # -- The end ------------------------------------------------------------------------------------------------------
+
+    def finish(self, update: int | None = None, folder: Path | None = None) -> Finished | None:
+        update = self.updates if update is None else update
+        if not 1 <= update <= self.updates:
+            raise InvalidRequest(f"a task cannot end after {update:,} updates: the training has made {self.updates:,}")
+        journal = self._journal
+        with _writing(journal):
+            steps = int(journal.list_update_ends()[update - 1])
+            engine = self._reach(steps)
+            first = engine.first
+            programs = tuple(journal.programs[: max(journal.order[:steps]) + 1])
+            plan = engine.plan if programs == engine.plan.programs else join_live_programs(programs, first.record.init)
+            names = {name for name, _, _ in check_bytes(plan.init).state}
+            state = note_roots({name: tensor for name, tensor in engine.copy_state().items() if name in names})
+            engine.release()
+            bundle_folder = Path(tempfile.mkdtemp(prefix=BUNDLE_PREFIX, dir=journal.folder))
+            bundle = finishing.write_bundle(journal, steps, plan, first, bundle_folder)
+            save_seed(bundle.folder, self.setup.seed)
+            optimizer = type(self.setup.optimizer).__name__
+            save_hyperparameters(bundle.folder, {"Optimizer": optimizer, "Optimizer updates": f"{update:,}"})
+            result = finishing.build_result(journal, plan, first, bundle, state)
+        if folder is not None:
+            require_no_rows(bundle, False, self.setup.include_data)
+            loss = float(journal.collect("loss")[steps - 1])
+            write_local_folder([result], state, folder, self.setup.include_data, warn=print_line, final_loss=loss)
+        return Finished(result, state)
+
+    def close(self) -> None:
+        if self._engine is not None:
+            self._engine.release()
+        self._leave()
+
+
+def _leave(folder: Path, lock: IO[bytes] | None, owner: int) -> None:
+    """Delete a journal's bundles, or all of it if it was never saved, and unlock it."""
+    if os.getpid() == owner:  # and not in a loader's worker, which has a copy of the training
+        for bundle_folder in folder.glob(f"{BUNDLE_PREFIX}*"):
+            shutil.rmtree(bundle_folder, ignore_errors=True)
+        if not (folder / MANIFEST_FILE).exists():
+            delete_journal(folder)
+    if lock is not None:
+        lock.close()
+
+
+@contextmanager
+def _writing(journal: Journal) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise DiskTooSmall(f"the recording cannot be written to {journal.folder}: {error.strerror}") from None
+
+
+def _validate_kept(setup: LiveSetup) -> None:
+    for name in setup.kept:
+        if name.startswith(MODEL):
+            raise InvalidRequest(f"{name} is not the model's, so its name must not begin with {MODEL!r}")
+
+
+def _validate_owner(setup: LiveSetup, start_root: bytes) -> None:
+    """Raise `InvalidRequest` if ``certify`` holds a model that did not begin with this seed and these weights."""
+    earlier = EarlierResult.read(setup.certify) if setup.certify else None
+    if earlier is None:
+        return
+    with suppress(SolventError):
+        spec = verify_evidence(earlier.evidence).last.spec if earlier.evidence else None
+        if spec is not None and (spec.seed, spec.start) == (setup.seed, start_root):
+            return
+    fault = f"{setup.certify} holds {earlier.describe()}, which is not this training"
+    raise refuse_folder(fault, "choose another folder, or delete that one", "")

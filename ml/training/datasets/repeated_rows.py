@@ -1,0 +1,133 @@
+"""Samples whose repeated rows are stored once, such as those of a recording of several epochs.
+
+A file then has two tensors for a field: its distinct rows under the field's name, and for each sample the number of its
+row, under that name with `INDEX`. The data root is that of all samples, so no task can tell how they were stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any, cast
+
+import numpy as np
+
+from solvent.machine.atomic_files import write_pieces
+from solvent.ml.training.large_arrays import allocate_array, page_out
+from solvent.ml.training.tensor_files import FILE_ORDER, PIECE_BYTES, encode_header, file_limit, map_file
+from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, layout_of, require_layout
+
+INDEX = "/row"
+
+
+class RepeatedRows:
+    """A read-only array of samples that is ``rows[index]``. Reading some samples copies only those.
+
+    It stands in `Tensors` for an array. NumPy's functions get all samples, which may then lie in a temporary file.
+    """
+
+    def __init__(self, rows: np.ndarray, index: np.ndarray) -> None:
+        self.rows = rows
+        self.index = index
+        self.dtype = rows.dtype
+        self.shape = (len(index), *rows.shape[1:])
+        self.ndim = rows.ndim
+        self.size = len(index) * rows[:1].size
+        self.nbytes = self.size * rows.itemsize
+
+    def __len__(self) -> int:
+        return len(self.index)
+
+    def __getitem__(self, key: Any) -> Any:
+        samples, *within = key if isinstance(key, tuple) else (key,)
+        if within and not isinstance(samples, slice):
+            return self.rows[self.index[samples], *within]
+        rows = self.rows.take(self.index[samples], axis=0)
+        return rows[:, *within] if within else rows
+
+    def take(self, indices: np.ndarray, axis: int) -> np.ndarray:
+        """Copy some samples."""
+        assert axis == 0
+        return self.rows.take(self.index.take(indices), axis=0)
+
+    def list_pieces(self) -> list[slice]:
+        """Divide the samples into pieces that fit into memory."""
+        count = max(PIECE_BYTES // max(self.rows[:1].nbytes, 1), 1)
+        return [slice(first, first + count) for first in range(0, len(self), count)]
+
+    def __array__(self, dtype: Any = None, copy: bool | None = None) -> np.ndarray:
+        whole = allocate_array(self.shape, dtype or self.dtype)
+        for piece in self.list_pieces():
+            whole[piece] = self[piece]
+        return whole
+
+
+def repeat_rows(rows: np.ndarray, index: np.ndarray) -> np.ndarray:
+    """Return ``rows[index]``, without the copies."""
+    return cast(np.ndarray, RepeatedRows(rows, index))
+
+
+def list_distinct(samples: np.ndarray | RepeatedRows) -> np.ndarray:
+    """Return an array that has each of a field's rows at least once."""
+    return samples.rows if isinstance(samples, RepeatedRows) else samples
+
+
+def split_rows(samples: Mapping[str, np.ndarray | RepeatedRows]) -> Tensors:
+    """Return the tensors of a file of these samples."""
+    tensors = {name: list_distinct(column) for name, column in samples.items()}
+    indices = {name + INDEX: column.index for name, column in samples.items() if isinstance(column, RepeatedRows)}
+    assert tensors.keys().isdisjoint(indices)
+    return tensors | indices
+
+
+def with_indices(layout: Layout) -> Layout:
+    """Return the most that a file of samples with this layout has."""
+    return {name + INDEX: ("u32", shape[:1]) for name, (_, shape) in layout.items()} | dict(layout)
+
+
+def join_rows(tensors: Tensors, layout: Layout) -> Tensors:
+    """Undo `split_rows` for an untrusted file. Raises `ArtifactError` unless the samples have the ``layout``.
+
+    Each row must be that of a sample. The data root covers no other, so a file could hide anything there.
+    """
+    samples = dict(tensors)
+    for name in layout:
+        if name + INDEX in layout or name + INDEX not in tensors or name not in tensors:
+            continue
+        rows = tensors[name]
+        index = samples.pop(name + INDEX)
+        if index.dtype != np.uint32 or index.ndim != 1 or not rows.ndim or not 0 < len(rows) <= len(index):
+            raise ArtifactError(f"tensor {name + INDEX} must be a u32 for each sample, and {name} their distinct rows")
+        if index.max() >= len(rows):
+            raise ArtifactError(f"tensor {name + INDEX} names row {index.max():,}, but {name} has {len(rows):,} rows")
+        is_used = np.zeros(len(rows), np.bool_)
+        is_used[index] = True
+        if not is_used.all():
+            raise ArtifactError(f"row {is_used.argmin():,} of tensor {name} belongs to no sample")
+        samples[name] = repeat_rows(rows, index)
+    return require_layout(samples, layout)
+
+
+def map_samples(path: Path, layout: Layout) -> Tensors:
+    """Memory-map a file of samples, of either kind. Raises `ArtifactError` unless they have the ``layout``."""
+    size = path.stat().st_size
+    limit = file_limit(with_indices(layout))
+    if size > limit:
+        raise ArtifactError(f"the file has {size} bytes, but the expected tensors take at most {limit}")
+    return join_rows(map_file(path), layout)
+
+
+def write_all_samples(path: Path, samples: Tensors) -> None:
+    """Write the file that `write_tensors` would for plain arrays, which is the one that a chain's workers read."""
+    layout = layout_of(samples)
+    order = sorted(layout, key=lambda name: (FILE_ORDER.index(layout[name][0]), name))
+
+    def encode_pieces() -> Iterator[bytes | memoryview]:
+        yield encode_header({name: layout[name] for name in order})
+        for column in map(samples.__getitem__, order):
+            repeated = column if isinstance(column, RepeatedRows) else RepeatedRows(column, np.arange(len(column)))
+            for piece in repeated.list_pieces():
+                yield repeated[piece].reshape(-1).view(np.uint8).data
+                page_out(repeated.rows)
+
+    write_pieces(path, encode_pieces())

@@ -1,0 +1,146 @@
+"""A live training continues a saved journal, or ends at an earlier update, as the task of an uninterrupted one."""
+
+from __future__ import annotations
+
+import shutil
+from functools import partial
+
+import pytest
+import torch
+
+from solvent.ml.live import engine, training
+from solvent.ml.live.journal_folders import journals_folder, prune_journals
+from solvent.ml.live.mirrors import list_mirrors
+from solvent.ml.local.saved_states import states_folder
+from tests.ml.live.loops import ROWS, Loop, batch_at, take
+
+pytestmark = pytest.mark.extended
+
+
+@pytest.fixture
+def _saving_all(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(training, "STOP_SECONDS", 0)
+    monkeypatch.setattr(engine, "SAVED_BYTES_PER_SECOND", 1e30)
+
+
+def resume(checkpoint: tuple[object, object]) -> Loop:
+    loop = Loop.of(seed=None)
+    loop.restore(checkpoint)
+    assert loop.live.resume()
+    return loop
+
+
+@pytest.mark.usefixtures("_saving_all")
+@pytest.mark.parametrize("has_states", [True, pytest.param(False, marks=pytest.mark.thorough)])
+def test_a_resumed_training_is_the_uninterrupted_one(has_states: bool) -> None:
+    first = Loop.of()
+    first.run(range(5))
+    checkpoint = first.checkpoint()
+    first.run(range(5, 10))
+    whole = first.finish().result.task
+    first.live.close()
+    assert list(states_folder().glob("*/5-*"))
+    if not has_states:
+        shutil.rmtree(states_folder())
+
+    second = resume(checkpoint)
+    assert (second.live.updates, second.live.name, second.live.setup.seed) == (5, first.live.name, 5)
+    second.run(range(5, 10))
+
+    assert second.finish().result.task == whole
+    assert (journals_folder() / second.live.name / "rows-f32-40").stat().st_size == ROWS.nbytes
+
+
+@pytest.mark.thorough
+def test_resuming_an_earlier_checkpoint_leaves_the_later_one_its_journal() -> None:
+    first = Loop.of()
+    first.run(range(2))
+    early = first.checkpoint()
+    first.run(range(2, 4))
+    first.update(batch_at(4), batch_at(4))
+    late = first.checkpoint()
+    whole = first.finish().result.task
+    first.live.close()
+
+    branch = resume(early)
+    branch.update(take(range(3)))
+    assert branch.live.name != first.live.name
+    assert branch.largest_gap < 1e-3
+    branch.finish()
+    branch.live.close()
+
+    assert resume(late).finish().result.task == whole
+
+
+def test_only_the_same_weights_and_optimizer_resume() -> None:
+    first = Loop.of()
+    first.run(range(2))
+    checkpoint = first.checkpoint()
+    waiting = Loop.of()
+    waiting.restore(checkpoint)
+    assert not waiting.live.resume()  # the journal is in use
+    first.live.close()
+
+    for make in (torch.optim.Adam, torch.optim.SGD, partial(torch.optim.Adam, amsgrad=True)):
+        fresh = Loop.of(make)
+        fresh.model.load_state_dict(checkpoint[0])
+        assert not fresh.live.resume()
+    for edited in ("model.0.weight", "mean.0.weight"):
+        other = Loop.of()
+        other.restore(checkpoint)
+        list_mirrors(other.model, other.optimizer)[edited].detach()[0, 1] += 1
+        assert not other.live.resume()
+    named = Loop.of()
+    assert not named.live.resume(first.live.name, 3)
+    assert named.live.resume(first.live.name, 2)
+    assert torch.equal(torch.from_numpy(named.live.state()["model.0.weight"]), checkpoint[0]["0.weight"])
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("name", ["rows-f32-40", "steps0", "roots", "program0", "first/start.safetensors"])
+def test_a_damaged_journal_is_not_continued(name: str) -> None:
+    first = Loop.of()
+    first.run(range(2))
+    checkpoint = first.checkpoint()
+    first.live.close()
+    path = journals_folder() / first.live.name / name
+    content = bytearray(path.read_bytes())
+    content[-20] ^= 1
+    path.write_bytes(content)
+
+    second = Loop.of()
+    second.restore(checkpoint)
+    with pytest.warns(UserWarning, match="cannot be continued"):
+        assert not second.live.resume()
+
+
+def test_a_training_ends_at_the_update_whose_weights_the_model_has() -> None:
+    loop = Loop.of()
+    loop.run(range(2))
+    best = {name: tensor.clone() for name, tensor in loop.model.state_dict().items()}
+    loop.run(range(2, 6))
+    assert loop.live.find_update() == 6
+    loop.model.load_state_dict(best)
+    assert loop.live.find_update() == 2
+    loop.model[0].weight.detach()[0, 1] += 1
+    assert loop.live.find_update() is None
+
+    finished = loop.finish(2)
+
+    assert torch.equal(torch.tensor(finished.state["model.0.weight"]), best["0.weight"])
+    assert len(finished.result.bundle.map_samples()["x"]) == 16
+    assert ROWS[batch_at(2).fields["x"][0, 0] == ROWS[:, 0]].tobytes() not in finished.result.bundle.data
+
+
+def test_only_saved_journals_outlast_their_training() -> None:
+    unsaved, saved = Loop.of(), Loop.of()
+    saved.run(range(1))
+    saved.checkpoint()
+    assert prune_journals(0) == 0
+    unsaved.live.close()
+    saved.live.close()
+    assert [folder.name for folder in journals_folder().iterdir()] == [saved.live.name]
+
+    assert prune_journals(2**30) == prune_journals(0, kept_count=1) == 0
+    assert prune_journals(0) > 0
+    assert not list(journals_folder().iterdir())
