@@ -14,9 +14,9 @@ from solvent.ml.backend.objects.optimizer_state import read_optimizer_state
 from solvent.ml.capture.optim.initial_state import ParameterState
 from solvent.ml.capture.optim.updates import MOMENTUM
 from solvent.ml.live.compiling import Compiled, Variant, compile_first, compile_further
-from solvent.ml.live.interface import LiveBatch, LiveSetup, StepRefused
 from solvent.ml.live.journal import Journal
 from solvent.ml.live.scalars import CYCLED, describe_options, read_momenta
+from solvent.ml.live.terms import LiveBatch, LiveSetup, StepRefused
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.updates import ENDS
 

@@ -40,12 +40,12 @@ from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.objective import Argument
 from solvent.ml.capture.validate.comparison import Compared
 from solvent.ml.capture.validate.model_checks import validate_built
-from solvent.ml.live.interface import LiveBatch, LiveSetup, StepRefused
 from solvent.ml.live.layout import Cut, cut_fields
 from solvent.ml.live.mirrors import MODEL
 from solvent.ml.live.plan import LiveProgram
 from solvent.ml.live.rewiring import rename_state
 from solvent.ml.live.scalars import MADE_UP_UPDATES, ScalarSource, make_up_momenta, make_up_rates
+from solvent.ml.live.terms import LiveBatch, LiveSetup, StepRefused
 from solvent.ml.training.bundle import Bundle, narrow_record
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.datasets.dtypes import type_in_torch

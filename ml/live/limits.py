@@ -11,9 +11,9 @@ import numpy as np
 from solvent.certificates.folder import MAX_FILE_BYTES
 from solvent.machine.sizes import format_size
 from solvent.ml.capture.batches.step_shapes import build_order
-from solvent.ml.live.interface import DiskTooSmall, LiveSetup, TaskTooLarge
 from solvent.ml.live.journal import Journal
 from solvent.ml.live.plan import Plan
+from solvent.ml.live.terms import DiskTooSmall, LiveSetup, TaskTooLarge
 from solvent.ml.training.program_limit import TooManyShapes
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.vm.plan import MAX_ORDER

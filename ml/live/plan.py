@@ -21,9 +21,9 @@ from solvent.ml.capture.graph.builder import Shape
 from solvent.ml.capture.passes.joining import with_one_interface
 from solvent.ml.capture.trace.program_size import validate_size
 from solvent.ml.capture.trace.standard_step import KEY, batch_input
-from solvent.ml.live.interface import TaskTooLarge
 from solvent.ml.live.layout import Cut, Layout
 from solvent.ml.live.rewiring import with_constants, with_inputs
+from solvent.ml.live.terms import TaskTooLarge
 from solvent.ml.training.updates import ENDS, RECORDED, SCALE, WEIGHT
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import ProgramError

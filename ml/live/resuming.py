@@ -18,11 +18,11 @@ from solvent.ml.capture.optim.optimizers import read_optimizer
 from solvent.ml.capture.optim.step_counts import STEP
 from solvent.ml.live.catalog import FIRST_FOLDER
 from solvent.ml.live.engine import Engine, compute_mark
-from solvent.ml.live.interface import LiveSetup
 from solvent.ml.live.journal import Journal
 from solvent.ml.live.journal_folders import LOCK_FILE, create_folder, lock_folder
 from solvent.ml.live.mirrors import MODEL, find_different, list_mirrors
 from solvent.ml.live.plan import join_live_programs
+from solvent.ml.live.terms import LiveSetup
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.errors import SolventError
 from solvent.runtime.trees import hash_tagged

@@ -15,7 +15,7 @@ import torch
 from solvent.ml.capture.optim.initial_state import get_parameter_state
 from solvent.ml.capture.optim.optimizers import Optimizer, compute_columns
 from solvent.ml.capture.optim.updates import Group, momentum_of, with_momentum
-from solvent.ml.live.interface import StepRefused
+from solvent.ml.live.terms import StepRefused
 
 MADE_UP_UPDATES = 256
 CYCLED = "max_momentum"

@@ -29,7 +29,6 @@ from solvent.ml.live.catalog import Catalog
 from solvent.ml.live.checkpoints import is_checkpoint
 from solvent.ml.live.compiling import Compiled
 from solvent.ml.live.engine import Engine, compute_mark
-from solvent.ml.live.interface import DiskTooSmall, LiveBatch, LiveSetup, StepRefused, TooManyPrograms
 from solvent.ml.live.journal import Journal, Step
 from solvent.ml.live.journal_folders import (
     MANIFEST_FILE,
@@ -42,6 +41,7 @@ from solvent.ml.live.journal_folders import (
 from solvent.ml.live.limits import Disk, Length
 from solvent.ml.live.mirrors import MODEL, find_different, list_mirrors
 from solvent.ml.live.plan import LiveProgram, Plan, join_live_programs
+from solvent.ml.live.terms import DiskTooSmall, LiveBatch, LiveSetup, StepRefused, TooManyPrograms
 from solvent.ml.local.folders import write_local_folder
 from solvent.ml.local.run import SAVE_SECONDS, STOP_SECONDS, Finished
 from solvent.ml.training.bundle import save_hyperparameters, save_seed

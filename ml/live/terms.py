@@ -1,0 +1,69 @@
+"""What a caller gives a live training, and how that refuses a step. `solvent.ml.live.interface` exports all."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from solvent.runtime.errors import SolventError
+
+if TYPE_CHECKING:
+    import numpy as np
+    import torch
+
+
+Loss = Callable[["torch.nn.Module", dict[str, "torch.Tensor"]], "torch.Tensor"]
+
+
+class StepRefused(SolventError):
+    """A step cannot be part of the task. Nothing has changed, so the earlier updates can still be finished."""
+
+
+class TooManyPrograms(StepRefused):
+    """The step would need one program more than a task can have."""
+
+
+class TaskTooLarge(StepRefused):
+    """With this step, no chain or reader would accept the task."""
+
+
+class DiskTooSmall(StepRefused):
+    """With this step, the disk would have no room for the certified folder."""
+
+
+@dataclass(frozen=True)
+class LiveSetup:
+    """The objects of a live training. It only reads them: the caller copies `LiveTraining.state` into them."""
+
+    model: torch.nn.Module
+    optimizer: torch.optim.Optimizer
+    seed: int | None = None
+    """By default PyTorch's if the script has set it, and else a random one. `LiveTraining.setup` has the choice."""
+    certify: Path | None = None
+    """The folder that the caller means to write."""
+    include_data: bool = False
+    kept: Mapping[str, torch.Tensor] = field(default_factory=dict)
+    """Further state, by its whole name, such as a counter or a teacher's weight. The name has no prefix ``model.``.
+    A loss finds these among its batch's fields, and may change them in place. It is read at the first step."""
+    has_reports: bool = False
+    """Whether steps also report the gradient norm, and the tensors that the loss marks as reported."""
+    processor: Any = None
+    """A tokenizer, whose files the folder gets."""
+    expected_steps: int | None = None
+    """For the forecast of the disk."""
+
+
+class LiveBatch(NamedTuple):
+    """One micro-batch, and how its loss is computed."""
+
+    key: Hashable
+    """Batches with equal keys have the same ``loss``. Shapes, dtypes and the optimizer's options need not be in it."""
+    loss: Loss
+    """Is only called to compile. It finds the modules in the modes that they have at that call of `step`."""
+    fields: Mapping[str, np.ndarray]
+    """Arrays of any shapes, also without axes. They are copied. The loss gets floats as float32."""
+    clip_norm: float | None = None
+    weight: float = 1.0
+    """The factor of this loss in its update."""
