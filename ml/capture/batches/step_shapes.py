@@ -32,7 +32,7 @@ class StepShape:
 
 
 def extend(array: Array, shape: Shape) -> Array:
-    """Return a batch's field at the size in which it is stored. Its rows repeat, since shards draw from all of them.
+    """Return a batch's field at the size in which it is stored. Its rows repeat, so each is a valid sample.
 
     Its least value fills each row. So whatever reads whole samples finds no token that the model rejects, and no
     further label in a packed row.

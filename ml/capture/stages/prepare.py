@@ -11,7 +11,7 @@ from typing import Any
 import torch
 
 from solvent.ml.capture.batches.arrangement import BatchObjective
-from solvent.ml.capture.batches.fixed_shape import describe_batches, describe_shards
+from solvent.ml.capture.batches.fixed_shape import describe_batches, describe_shards, drop_filling
 from solvent.ml.capture.config import CustomStep, Supervised, TrainingConfig
 from solvent.ml.capture.host.source_lines import describe_error
 from solvent.ml.capture.host.threads import using_idle_cores
@@ -96,7 +96,7 @@ def preparing(config: TrainingConfig, shards: int) -> Iterator[Compilation]:
             raise TaskFileError(NO_SHARDS)
         batches_note = describe_shards(config.arrangement)
         batch_refusals = tuple(text for text in batch_refusals if text in batches_note)  # shards have no short batch
-        config = replace(config, arrangement=None, given=None)
+        config = replace(config, train=drop_filling(config.arrangement), arrangement=None, given=None)
 
     # Gradients are enabled whatever the script has set, as in Lightning's `fit`.
     with as_traceable(get_objects(trainer), torch.enable_grad(), loss) as (wrappers, has_weights):

@@ -5,6 +5,7 @@ import copy
 import numpy as np
 import pytest
 import torch
+from safetensors.numpy import load
 from torch import nn
 from torch.nn.utils.rnn import pad_sequence
 from torch.utils.data import DataLoader, Dataset, IterableDataset, TensorDataset, WeightedRandomSampler
@@ -215,8 +216,8 @@ def test_shards_say_that_they_do_not_keep_the_order(tmp_path):
     config = configure(nn.Linear(3, 3), nn.MSELoss(), DataLoader(TensorDataset(X, -X), 8), steps=4, compare=False)
     bundle = compile_task(config, tmp_path, shards=2)
     assert "its order is not kept" in bundle.comparison_note
-    assert bundle.record.samples == 8 + 8 + 7 + 8 + 17
-    assert "17 of the 48 rows are copies" in bundle.comparison_note
+    stored, _ = load(bundle.data).values()
+    assert sorted(abs(stored).tolist()) == sorted(abs(torch.cat([X, X[:8]])).tolist())  # no row fills the short batch
     assert bundle.record.scalar_names == ("lr",)
 
 
@@ -226,4 +227,3 @@ def test_shards_say_that_padding_changes_the_loss(tmp_path):
     config = configure(Bag(masks=False), nn.CrossEntropyLoss(), loader, steps=4, compare=False)
     note = compile_task(config, tmp_path, shards=2).comparison_note
     assert "which changes the loss" in note
-    assert "copies" not in note

@@ -344,7 +344,7 @@ def test_shards_draw_from_the_rows_of_batches_that_keep_their_sizes(tmp_path: Pa
     objects = model, nn.MSELoss(), torch.optim.SGD(model.parameters()), DataLoader(TensorDataset(X, -X), 16)
     bundle = compile_task(from_objects(*objects, epochs=1, compare=False), tmp_path, shards=2)
     assert bundle.programs.plan is None
-    assert "8 of the 48 rows are copies" in bundle.comparison_note
+    assert bundle.record.samples == len(X) == 40
 
 
 @pytest.mark.extended
