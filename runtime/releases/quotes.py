@@ -12,7 +12,7 @@ from solvent.runtime.pallets.tasks.footprints import include_audit
 from solvent.runtime.pallets.tasks.outlines import PLAN, build_outline
 from solvent.runtime.pallets.tasks.pool import estimate_pool
 from solvent.runtime.pallets.tasks.private import PRIVATE_SINCE
-from solvent.runtime.pallets.tasks.programs import check_bytes, check_steps
+from solvent.runtime.pallets.tasks.programs import check_bytes, check_steps, check_submitted
 from solvent.runtime.pallets.tasks.required_version import KEEPERS_SINCE, compute_required_version, list_programs
 from solvent.runtime.pallets.tasks.reserves import compute_reserves
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
@@ -49,11 +49,14 @@ def price_as_of(
                 "give all batches one shape, or submit the task after the runtime upgrade"
             )
         try:
+            first, *further = unpack_steps(training).programs
+            for program in further:  # as `tasks.StoreProgram` does
+                check_submitted(program, MAX_NODES, options.recompute)
             outline = build_outline(check_steps(training), options.recompute)
         except ProgramError as error:
             raise tasks.InvalidProgram(str(error)) from None
         terms = network.market, rules, 5 * MAX_NODES, carried, options, network.blobs
-        return validate(spec, unpack_steps(training).programs[0], init, *terms, outline.plan, outline.others)
+        return validate(spec, first, init, *terms, outline.plan, outline.others)
     if rules >= tasks.MODELS_SINCE:
         return validate(*submission, network.market, rules, 5 * MAX_NODES, carried, options, network.blobs)
     if options == NO_OPTIONS:

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import DEV_MARKET, PARTS
 from solvent.runtime.pallets import balances, proofs, proxy, system, tasks, workers
-from solvent.runtime.pallets.tasks import storage, stored_programs
+from solvent.runtime.pallets.tasks import programs, storage, stored_programs
 from solvent.runtime.pallets.tasks.footprints import LAUNCH_BYTES, NODE_BYTES
 from solvent.runtime.pallets.tasks.pricing import coverage_of
 from solvent.runtime.pallets.tasks.reserves import RESERVES
@@ -218,6 +218,16 @@ def test_a_client_computes_what_the_chain_stores_from_the_facts(recompute: bool)
     assert tasks.FOOTPRINTS.get(market.state, market.task) == footprint
     stored = [storage.RECOMPUTATION.get(market.state, program.root) for program in STEPS.programs]
     assert stored == [recomputation_time(program) if recompute else None for program in STEPS.programs]
+
+
+def test_a_quote_refuses_a_further_program_that_the_chain_would_not_store(monkeypatch: pytest.MonkeyPatch) -> None:
+    last = STEPS.programs[-1].summary
+    monkeypatch.setattr(programs, "measure_index", lambda summary: 2 * programs.MAX_INDEX_BYTES * (summary == last))
+    assert STEPS.first.summary != last
+    market = empty_market()
+    market.reject(SUBMITTER, list_stores()[-1], "InvalidProgram")
+    with pytest.raises(tasks.InvalidProgram, match="index has"):
+        price_as_of(draft_version(), (encode(PLANNED), PACKED, encode(init_program())), DEV)
 
 
 def test_runtime_7_refuses_a_plan_and_says_why() -> None:
