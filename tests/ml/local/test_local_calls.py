@@ -14,6 +14,7 @@ import pytest
 import torch
 from click.testing import CliRunner
 from torch import nn, optim
+from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
 from solvent.cli.root import solvent as command
@@ -129,6 +130,36 @@ def test_a_killed_run_without_the_nodes_libraries_resumes_to_the_same_bits(
 
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "other home"))
     assert train(build(), **LOCAL) == resumed
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("stop", [5, 6, 7])  # before, after and between the short batches
+def test_an_interrupted_run_of_several_programs_resumes_to_the_same_bits(
+    stop: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps_run: list[int]
+) -> None:
+    def train_with_short_batches(**keywords: Any) -> str:
+        torch.manual_seed(0)
+        model = nn.Sequential(nn.Dropout(0.2), nn.BatchNorm1d(3), nn.Linear(3, 2))
+        loader = DataLoader(TensorDataset(X[:11], Y[:11]), 4)
+        return train((model, optim.Adam(model.parameters(), lr=0.1)), loader, **LOCAL | keywords)
+
+    def advance_or_stop(runner: Any, step: int, advance: Any = local_run.StepRunner.advance) -> Any:
+        if step == stop:
+            raise KeyboardInterrupt
+        return advance(runner, step)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(local_run.StepRunner, "advance", advance_or_stop)
+        with pytest.raises(KeyboardInterrupt):
+            train_with_short_batches()
+    steps_run.clear()
+    resumed = train_with_short_batches(certify=tmp_path / "resumed", include_data=True)
+    assert steps_run == list(range(stop, 12))
+    assert "Step programs: 2" in (tmp_path / "resumed/README.md").read_text()
+    assert replay(tmp_path / "resumed")["verdict"] == "verified"
+
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "other home"))
+    assert train_with_short_batches() == resumed
 
 
 def test_only_equal_inputs_use_a_saved_state_and_a_damaged_one_is_computed_again(steps_run: list[int]) -> None:
