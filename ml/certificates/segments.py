@@ -13,6 +13,7 @@ from solvent.certificates.validation import validate_programs
 from solvent.formats.rollouts import FOREIGN_TOKENS
 from solvent.machine.resources import available_memory
 from solvent.machine.sizes import format_size
+from solvent.ml.certificates.diff.samples import count_read_rows
 from solvent.ml.certificates.program_costs import count_rows, measure_lent, measure_memory
 from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.step_executor import StepExecutor
@@ -168,7 +169,8 @@ def measure_work(replays: Sequence[TaskReplay], kept_states: int = 0) -> Work:
 def _measure_run(program: CheckedProgram, kept_states: int, computed: Container[str]) -> Work:
     mapped = 0 if IS_BROWSER else measure_lent(program, computed)
     memory = measure_memory(program, STATE_COPIES + kept_states) - mapped
-    return Work(steps=1, operations=program.gas, memory=memory, samples=count_rows(program), mapped=mapped)
+    samples = count_read_rows(program, count_rows(program))
+    return Work(steps=1, operations=program.gas, memory=memory, samples=samples, mapped=mapped)
 
 
 def _group_by_program(replay: TaskReplay) -> Iterable[range]:

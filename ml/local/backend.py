@@ -36,7 +36,7 @@ from solvent.ml.backend.training import (
     Script,
 )
 from solvent.ml.capture.user_step.wrappers import unwrap
-from solvent.ml.local.folders import LocalResult, write_local_folder
+from solvent.ml.local.folders import LocalResult, require_room_after, write_local_folder
 from solvent.ml.local.held_results import STATE_FILE, HeldResult, Workspace, move_to_disk, remember_held
 from solvent.ml.local.run import DIGEST, LocalRun, show_digest
 from solvent.ml.local.saved_states import states_folder
@@ -252,6 +252,7 @@ class LocalBackend(Backend):
         start = replace(call.origin, tasks=self._held_tasks)
         call.certified.validate_owner(self._list_own_tasks(), start, call.advances)
         if call.certified.path is not None and self._run is not None:
+            require_room_after(self._ancestors, self._run.bundle)
             for bundle in (*(result.bundle for result in self._ancestors), self._run.bundle):
                 require_no_rows(bundle, call.is_private, call.certified.include_data)
 

@@ -13,7 +13,7 @@ from solvent.ml.backend.folders.folder_inputs import add_score_inputs
 from solvent.ml.backend.inputs.cache_holds import holding_weights
 from solvent.ml.backend.inputs.embedded_tensors import require_no_rows, upload_rows
 from solvent.ml.backend.inputs.start_state import Start, fit_to_state, require_same_map
-from solvent.ml.local.folders import build_evidence, write_local_folder, write_local_model
+from solvent.ml.local.folders import build_evidence, require_room_after, write_local_folder, write_local_model
 from solvent.ml.local.held_results import HeldResult, find_held
 from solvent.ml.local.run import Finished, LocalRun, show_digest
 from solvent.ml.training.bundle import Bundle
@@ -64,6 +64,8 @@ class LocalEvaluator(Evaluator):
             training = self._held.lineage if self._held and is_new else ()
             for bundle in (*bundles, *(result.bundle for result in training)):
                 require_no_rows(bundle, self._is_private, destination.include_data)
+            for bundle in bundles:
+                require_room_after(self._held.lineage if self._held else (), bundle)
         return [
             _Run(self._open_run(bundle, interval), self._finish)
             for bundle, interval in zip(bundles, self._intervals, strict=True)

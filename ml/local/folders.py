@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from solvent.certificates.evidence import LocalEvidence, LocalTask
-from solvent.certificates.plans import split_programs
+from solvent.certificates.plans import require_room, split_programs
 from solvent.certificates.validation import verify_tasks
 from solvent.ml.backend.folders.folder_inputs import Warn, add_training_inputs
 from solvent.ml.training.bundle import Bundle
@@ -109,5 +109,14 @@ def write_local_model(
 def build_evidence(lineage: Sequence[LocalResult]) -> LocalEvidence:
     """Return what a folder stores of some tasks, which are given with the oldest first."""
     tasks, bundles = zip(*reversed(lineage), strict=True)
-    programs = (program for bundle in bundles for program in (bundle.record.train, bundle.record.init))
-    return LocalEvidence(tasks, split_programs(programs))
+    return LocalEvidence(tasks, split_programs(_list_programs(bundles)))
+
+
+def require_room_after(ancestors: Sequence[LocalResult], bundle: Bundle) -> None:
+    """Raise `LineageTooLarge` unless a task that continues these could be certified."""
+    remedy = "Leave out `certify`, or load the weights into a new model: its certificate then begins with them"
+    require_room(_list_programs([*(result.bundle for result in ancestors), bundle]), remedy)
+
+
+def _list_programs(bundles: Sequence[Bundle]) -> list[bytes]:
+    return [program for bundle in bundles for program in (bundle.record.train, bundle.record.init)]

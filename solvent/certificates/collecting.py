@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -31,6 +31,7 @@ from solvent.certificates.records import (
     read_lineage,
 )
 from solvent.certificates.saved_evidence import read_saved_program, read_saved_settlement
+from solvent.certificates.statement import EVIDENCE_ROOM
 from solvent.client import Client
 from solvent.errors import BadAnswer, RpcFailed, WaitTimedOut
 from solvent.finality.history import fetch_steps
@@ -38,6 +39,7 @@ from solvent.finality.steps import changes_validators
 from solvent.outcomes import bytes_of_hex, decode_proof
 from solvent.runtime import merkle
 from solvent.runtime.block import Header, genesis_header, header_hash
+from solvent.runtime.codec import encode, replace
 from solvent.runtime.genesis import build_genesis, parse_genesis
 from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.proofs.pools import find_milestone
@@ -47,12 +49,15 @@ from solvent.runtime.state import Map, State
 POLL_SECONDS = 0.5
 KEYS_PER_PROOF = 1000
 """Nodes limit the keys of one request."""
+ENTRY_PREFIX_BYTES = 5
+"""The most that the encoding adds to a byte string."""
 
 
 def collect_evidence(client: Client, name: bytes, programs: Iterable[bytes] = (), timeout: float = 120.0) -> Evidence:
     """Collect the evidence for a settled task, once its settlement is final.
 
-    What the chain has pruned is taken from the copies that this machine saved when its tasks settled.
+    What the chain has pruned is taken from the copies that this machine saved when its tasks settled. If the
+    programs of a long lineage do not fit in a certificate, it lacks the oldest.
 
     :param client: The connection to a node. An archive node also has the records that others have pruned.
     :param name: The task's id.
@@ -83,10 +88,25 @@ def collect_evidence(client: Client, name: bytes, programs: Iterable[bytes] = ()
     canonical = _collect_programs(client, state, lineage, programs)
     milestones = prove_milestones(client, head)
     past = prove_pruned_pools(client, verify_entries(head, (*entries, milestones)), lineage)
+    evidence = Evidence(name, genesis, founders, tuple(blocks), entries, archived, programs=())
     if past:
         entries = (*entries, milestones)
-        return EvidenceWithPast(name, genesis, founders, tuple(blocks), entries, archived, canonical, past)
-    return Evidence(name, genesis, founders, tuple(blocks), entries, archived, canonical)
+        evidence = EvidenceWithPast(name, genesis, founders, tuple(blocks), entries, archived, (), past)
+    return replace(evidence, programs=_fit_programs(canonical, lineage, EVIDENCE_ROOM - len(encode(evidence))))
+
+
+def list_lineage_programs(client: Client, name: bytes) -> list[bytes]:
+    """Return the programs and plans of a task and its ancestors that the chain or this machine has, unproven."""
+    names, specs = [name], []
+    for task_id in names:
+        if (task := client.read(tasks.TASKS, task_id)) is not None:
+            specs.append(task.spec)
+            bases = list_bases(task.spec, client.read(proofs.ORIGINS, task_id) or ())
+            names += [base for base in dict(bases) if base not in names]
+    found: dict[bytes, bytes] = {}
+    for spec in specs:
+        _add_programs(found, spec, lambda root: read_saved_program(root) or read_entry(client.read, root))
+    return list(filter(None, found.values()))
 
 
 def prove_lineage(client: Client, head: Header, name: bytes) -> list[Entries]:
@@ -193,18 +213,35 @@ def _collect_programs(
     known = {hash_entry(entry): entry for entry in split_programs(given)}
     found: dict[bytes, bytes] = {}
     for settled in lineage.values():
-        roots = [settled.spec.program, settled.spec.init_program]
-        for root in roots:
-            if root and root not in found:
-                found[root] = known.get(root) or _find_program(client, state, settled.id, root) or b""
-                if encodes_plan(found[root]):
-                    roots += decode_plan(found[root]).programs
+        _add_programs(found, settled.spec, partial(_find_program, client, state, known, settled.id))
     return tuple(filter(None, found.values()))
 
 
-def _find_program(client: Client, state: State, name: bytes, root: bytes) -> bytes | None:
+def _add_programs(found: dict[bytes, bytes], spec: tasks.TaskSpec, find: Callable[[bytes], bytes | None]) -> None:
+    """Add the programs and the plan of a spec by their roots. Those that are not found are empty."""
+    roots = [spec.program, spec.init_program]
+    for root in roots:
+        if root and root not in found:
+            found[root] = find(root) or b""
+            if encodes_plan(found[root]):
+                roots += decode_plan(found[root]).programs
+
+
+def _fit_programs(entries: Sequence[bytes], lineage: Mapping[bytes, SettledTask], room: int) -> tuple[bytes, ...]:
+    """Leave out the oldest tasks' step programs until the entries fit. Init programs say how the model is saved."""
+    inits = {settled.spec.init_program for settled in lineage.values()}
+    kept = list(entries)
+    for entry in reversed(entries):
+        if sum(len(one) + ENTRY_PREFIX_BYTES for one in kept) <= room:
+            break
+        if not encodes_plan(entry) and hash_entry(entry) not in inits:
+            kept.remove(entry)
+    return tuple(kept)
+
+
+def _find_program(client: Client, state: State, known: Mapping[bytes, bytes], name: bytes, root: bytes) -> bytes | None:
     pruned = partial(_read_pruned, client, state, name)
-    return read_entry(client.read, root) or read_saved_program(root) or read_entry(pruned, root)
+    return known.get(root) or read_entry(client.read, root) or read_saved_program(root) or read_entry(pruned, root)
 
 
 def _read_archived(client: Client, state: State, name: bytes) -> Archived | None:

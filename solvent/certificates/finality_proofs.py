@@ -7,7 +7,7 @@ from itertools import chain
 
 from solvent.certificates.evidence import Finalized
 from solvent.certificates.parsing import MAX_PACKED_VALUES, count_packed_values
-from solvent.certificates.statement import MAX_BYTES
+from solvent.certificates.statement import MAX_PROOF_BYTES
 from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.finality.history import fetch_steps
@@ -18,8 +18,6 @@ from solvent.runtime.pallets import session, system
 
 MAX_UNSKIPPED_BYTES = 1_000_000
 """Up to this size a proof skips nothing, since a skip needs old blocks, and trusts a set's members for longer."""
-MAX_PROOF_BYTES = MAX_BYTES * 3 // 4
-"""What fills a certificate, in base64."""
 FITTING_MEMBERS = 60_000
 """Set changes with this many members in all fit a certificate, even without skips."""
 HEADER_MEMBERS = 8

@@ -13,12 +13,18 @@ from typing import Any
 from solvent.certificates.evidence import InvalidCertificate
 from solvent.formats.step_programs import describe_steps
 from solvent.runtime.codec import decode, encode
-from solvent.runtime.errors import CodecError, ProgramError
+from solvent.runtime.errors import CodecError, ProgramError, SolventError
 from solvent.runtime.pallets import tasks
 from solvent.runtime.vm.check import hash_program
 from solvent.runtime.vm.plan import StepPlan, compute_plan_root, unpack_steps, validate_plan
 
 _PREFIX = encode(StepPlan((), b"")).removesuffix(encode(()) + encode(b""))
+PROGRAM_ROOM = 28 * 2**20
+"""The bytes of programs for which a certificate has room. One task has fewer, but a long lineage may have more."""
+
+
+class LineageTooLarge(SolventError):
+    """The programs of a task and of those that it continues do not fit in a certificate."""
 
 
 def encodes_plan(entry: bytes) -> bool:
@@ -56,6 +62,16 @@ def read_entry(read: Callable[..., Any], root: bytes) -> bytes | None:
 def split_programs(stored: Iterable[bytes]) -> tuple[bytes, ...]:
     """Return the entries of the evidence for programs in their stored form. An empty one stands for none."""
     return tuple(dict.fromkeys(entry for data in stored if data for entry in _split(data)))
+
+
+def require_room(stored: Iterable[bytes], remedy: str) -> None:
+    """Raise `LineageTooLarge` unless a certificate can have these programs, given as for `split_programs`."""
+    size = sum(map(len, split_programs(stored)))
+    if size > PROGRAM_ROOM:
+        raise LineageTooLarge(
+            f"the programs of this task and of the trainings that it continues have {size:,} bytes, and a certificate "
+            f"has room for {PROGRAM_ROOM:,}. {remedy}"
+        )
 
 
 def _split(stored: bytes) -> Iterator[bytes]:

@@ -49,8 +49,12 @@ LOCAL_PREDICATE_TYPE = "urn:solvent:local-training:v1"
 """Tasks that ran without a chain. The evidence is a `LocalEvidence`, and proves nothing without a replay."""
 LOCAL_PLAN_PREDICATE_TYPE = "urn:solvent:local-training:v2"
 """The same, with a step plan."""
-MAX_BYTES = 24 * 2**20
+MAX_BYTES = 48 * 2**20
 """The largest certificate that is read."""
+EVIDENCE_ROOM = (MAX_BYTES - MAX_JSON_BYTES) * 3 // 4
+"""Evidence of so many bytes fits in base64, whatever the rest of the certificate has."""
+MAX_PROOF_BYTES = 18 * 2**20
+"""The most evidence besides its programs. Their checks have a time budget, which signatures and proofs have not."""
 WIDE_FIELDS = ("seed", "price_limit")
 MARKET_FIELDS = ("data_blob", "scalars_blob", "audits", "verifiers", "price_limit", "training_blocks")
 """The fields of a spec that mean nothing without a chain."""
@@ -112,7 +116,9 @@ def parse_statement(text: bytes) -> Statement:
     claims = document["predicate"]
     has_evidence = isinstance(claims, dict) and claims.pop("evidence", None) == ""
     require(has_evidence, f"{CERTIFICATE_FILE} has no evidence in its predicate")
-    return Statement(_read_subjects(document["subject"]), claims, _decode_evidence(encoded, is_local))
+    digests, data = _read_subjects(document["subject"]), _decode_base64(encoded)
+    del text, encoded  # decoding takes two more copies
+    return Statement(digests, claims, _decode_evidence(data, is_local))
 
 
 def split_statement(text: bytes, is_local: bool = False) -> tuple[dict[str, Any], AnyEvidence]:
@@ -122,7 +128,9 @@ def split_statement(text: bytes, is_local: bool = False) -> tuple[dict[str, Any]
     document = parse_object(plain, "the statement")
     claims = document.get("predicate")
     require(isinstance(claims, dict) and claims.pop("evidence", None) == "", "the statement has no evidence")
-    return document, _decode_evidence(encoded, is_local, "the statement")
+    data = _decode_base64(encoded, "the statement")
+    del text, encoded  # decoding takes two more copies
+    return document, _decode_evidence(data, is_local, "the statement")
 
 
 def _split_evidence(text: bytes, file: str = CERTIFICATE_FILE) -> tuple[bytes, memoryview]:
@@ -137,15 +145,23 @@ def _split_evidence(text: bytes, file: str = CERTIFICATE_FILE) -> tuple[bytes, m
     return text[:start] + text[end:], memoryview(text)[start:end]
 
 
-def _decode_evidence(encoded: memoryview, is_local: bool, file: str = CERTIFICATE_FILE) -> AnyEvidence:
+def _decode_base64(encoded: memoryview, file: str = CERTIFICATE_FILE) -> bytes:
+    try:
+        return binascii.a2b_base64(encoded, strict_mode=True)
+    except binascii.Error:
+        raise InvalidCertificate(f"the evidence in {file} is malformed") from None
+
+
+def _decode_evidence(data: bytes, is_local: bool, file: str = CERTIFICATE_FILE) -> AnyEvidence:
     source = f"the evidence in {file}"
     try:
-        data = binascii.a2b_base64(encoded, strict_mode=True)
         validate_packed_size(data, source)
         evidence: AnyEvidence = decode(data, LocalEvidence if is_local else Evidence | EvidenceWithPast, MAX_BYTES)
+        proof_bytes = len(data) - sum(map(len, evidence.programs))
+        require(proof_bytes <= MAX_PROOF_BYTES, f"{source} has more than {MAX_PROOF_BYTES:,} bytes besides programs")
         if isinstance(evidence, LocalEvidence):
             require(evidence.tasks and evidence.task, f"{source} has no task")  # an oversized spec has no id
-    except (binascii.Error, CodecError):
+    except CodecError:
         raise InvalidCertificate(f"{source} is malformed") from None
     return evidence
 

@@ -36,7 +36,7 @@ from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.submitter.train_call.call import PaidCall, Payer
 from solvent.ml.submitter.train_call.confirmation import confirm_price
 from solvent.ml.submitter.train_call.disk_space import describe_disk
-from solvent.ml.submitter.train_call.paid_result import require_certifiable
+from solvent.ml.submitter.train_call.paid_result import require_certifiable, require_room_in_lineage
 from solvent.ml.submitter.train_call.reuse.decision import EarlierTask
 from solvent.ml.submitter.train_call.reuse.recorded_seeds import describe_seed
 from solvent.ml.submitter.train_call.reuse.reused_task import reuse_task
@@ -86,6 +86,8 @@ def open_run(call: PaidCall, requested: RequestedTraining, **extras: str) -> Run
         require_public(payer.client, source_task)
     if call.certified.path is not None:
         require_certifiable(payer.client)
+        if source_task is not None:
+            require_room_in_lineage(payer.client, requested.identity.bundle, source_task)
 
     run = _create_run(payer, requested, sent=earlier if task is None else None)
     require_private_programs(run)

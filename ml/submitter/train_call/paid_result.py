@@ -7,7 +7,9 @@ from functools import partial
 from pathlib import Path
 from shlex import quote
 
+from solvent.certificates.collecting import list_lineage_programs
 from solvent.certificates.finality_proofs import ProofTooLong, validate_certifiable
+from solvent.certificates.plans import LineageTooLarge, require_room
 from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.formats.model_format import PLAIN, ModelFormat
@@ -23,6 +25,7 @@ from solvent.ml.submitter.retry import patiently
 from solvent.ml.submitter.tasks.results import fetch_format, fetch_trained, write_folder
 from solvent.ml.submitter.train_call.call import PaidCall
 from solvent.ml.submitter.train_call.model_origin import find_origin
+from solvent.ml.training.bundle import Bundle
 from solvent.runtime.errors import SolventError
 from solvent.text.terminal import print_line
 
@@ -38,6 +41,15 @@ def require_certifiable(client: Client) -> None:
         validate_certifiable(client)
     except ProofTooLong as error:
         raise InvalidRequest(f"`certify`: {error}. Nothing was paid") from None
+
+
+def require_room_in_lineage(client: Client, bundle: Bundle, source_task: bytes) -> None:
+    """Raise `InvalidRequest` if the certificate of a task that continues another could not have all their programs."""
+    remedy = "Leave out `certify`: `solvent task result` then writes one that lacks the oldest step programs"
+    try:
+        require_room([bundle.record.train, bundle.record.init, *list_lineage_programs(client, source_task)], remedy)
+    except LineageTooLarge as error:
+        raise InvalidRequest(f"{error}. Nothing was paid") from None
 
 
 def find_paid_result(call: PaidCall, start: Origin) -> Result | Missing:

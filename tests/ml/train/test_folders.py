@@ -13,8 +13,10 @@ from safetensors.torch import load_file
 from torch import nn, optim
 
 import solvent
-from solvent.certificates import Unconfirmed
+from solvent.certificates import Unconfirmed, plans
+from solvent.certificates.statement import parse_statement
 from solvent.ml.submitter.errors import InvalidRequest
+from solvent.runtime.errors import SolventError
 from tests.ml.train.layers import X, Y, build, train
 from tests.support.backends import Backend, copy_bits, read_files, read_lineage
 from tests.support.printed import join_lines
@@ -138,3 +140,28 @@ def test_an_unclear_consent_is_refused(backend: Backend, tmp_path: Path) -> None
     with pytest.raises(InvalidRequest, match=r"`include_data`.*name that with `certify`"):
         backend.evaluate(build()[0], (X, Y), include_data=True)
     backend.assert_paid(tasks=0)
+
+
+@pytest.mark.thorough(except_cases=["local"])
+def test_a_lineage_whose_programs_would_not_fit_is_refused_before_it_trains_or_pays(
+    backend: Backend, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    model, optimizer = build()
+    train(backend, model, optimizer, advance=True, certify=tmp_path / "first")
+    evidence = parse_statement((tmp_path / "first/certificate.json").read_bytes()).evidence
+    monkeypatch.setattr(plans, "PROGRAM_ROOM", sum(map(len, evidence.programs)) * 3 // 2)
+    before = copy_bits(model)
+
+    with pytest.raises(SolventError, match="a certificate has room for"):
+        train(backend, model, optimizer, advance=True, batch_size=8, certify=tmp_path / "second")
+
+    assert copy_bits(model) == before
+    backend.assert_paid(tasks=1)
+    if backend.is_local:  # as the message advises
+        fresh, optimizer = build()
+        fresh.load_state_dict(model.state_dict())
+        train(backend, fresh, optimizer, batch_size=8, certify=tmp_path / "second")
+        assert len(read_lineage(tmp_path / "second")) == 1
+    else:
+        train(backend, model, optimizer, advance=True, batch_size=8)
+        backend.assert_paid(tasks=2)

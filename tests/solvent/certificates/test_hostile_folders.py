@@ -20,7 +20,7 @@ from solvent.certificates import InvalidCertificate
 from solvent.certificates import folder as folder_module
 from solvent.certificates.evidence import quote
 from solvent.certificates.parsing import MAX_JSON_BYTES, MAX_JSON_VALUES, MAX_PACKED_VALUES, validate_packed_size
-from solvent.certificates.statement import CERTIFICATE_FILE, MAX_BYTES, MODEL_FILE, SCALARS_FILE
+from solvent.certificates.statement import CERTIFICATE_FILE, MAX_BYTES, MAX_PROOF_BYTES, MODEL_FILE, SCALARS_FILE
 from solvent.formats.model_format import MAX_ENCODED, MAX_JSON, decode_format
 from solvent.runtime.codec import encode, replace
 from tests.solvent.certificates.chains import edit_statement, read_evidence, rewrite_digests, write_evidence
@@ -63,6 +63,16 @@ def fill_every_limit(folder: Path) -> None:
     edit_statement(folder, lambda document: document["predicate"].update(tasks=claims, text="\U0001f600" + "a" * 2**21))
 
 
+def fill_programs(folder: Path) -> None:
+    write_evidence(folder, replace(read_evidence(folder), programs=(bytes(MAX_BYTES * 3 // 4 - 2**17),)))
+
+
+def fill_finality_proof(folder: Path) -> None:
+    evidence = read_evidence(folder)
+    blocks = (replace(evidence.blocks[-1], justification=bytes(MAX_PROOF_BYTES)),)
+    write_evidence(folder, replace(evidence, blocks=blocks))
+
+
 CASES: dict[str, tuple[Change, str]] = {
     "long certificate": (lambda folder: os.truncate(folder / CERTIFICATE_FILE, MAX_BYTES + 1), "is larger than"),
     "many lists": (with_certificate(lambda: '{"a":[' + "[]," * 2**21 + "[]]}"), "JSON values"),
@@ -70,6 +80,8 @@ CASES: dict[str, tuple[Change, str]] = {
     "deep nesting": (with_certificate(lambda: "[" * 100_000), "not valid JSON"),
     "many packed values": (pack_many_values, "values"),
     "all limits": (fill_every_limit, "more programs than"),
+    "long program": (fill_programs, "not one that its tasks name"),
+    "long proof": (fill_finality_proof, "besides programs"),
     "long header": (with_header(lambda: {"w": "a" * MAX_JSON_BYTES}), "header .* is larger than"),
     "high rank": (with_header(lambda: {"w": describe_tensor([9] * 150_000)}), "rank above 8"),
     "huge size": (with_header(lambda: {"w": describe_tensor([10**60])}), "invalid shape"),

@@ -11,13 +11,28 @@ from typing import Any
 
 import pytest
 
-from solvent.bench.market.harness.tasks import START, TRAINING
+from solvent.bench.market.harness.tasks import BATCH, START, TRAINING, cut_training
 from solvent.certificates import InvalidCertificate
 from solvent.certificates.evidence import LocalEvidence
 from solvent.certificates.findings import _check_omitted
-from solvent.certificates.plans import decode_plan, find_other_step, hash_entry, split_programs
+from solvent.certificates.plans import (
+    PROGRAM_ROOM,
+    LineageTooLarge,
+    decode_plan,
+    find_other_step,
+    hash_entry,
+    require_room,
+    split_programs,
+)
 from solvent.certificates.records import Certified, verify_evidence
-from solvent.certificates.statement import CERTIFICATE_FILE, LOCAL_PLAN_PREDICATE_TYPE, parse_statement
+from solvent.certificates.statement import (
+    CERTIFICATE_FILE,
+    EVIDENCE_ROOM,
+    LOCAL_PLAN_PREDICATE_TYPE,
+    MODEL_FILE,
+    encode_statement,
+    parse_statement,
+)
 from solvent.certificates.validation import ProgramBudget, verify_tasks
 from solvent.formats.step_programs import cut_steps, describe_steps, hash_steps, pack_steps
 from solvent.ml.certificates.diff.folders import compare_folders
@@ -29,8 +44,8 @@ from solvent.ml.training.saved_models.folder_update import EarlierResult
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.vm.check import check_program, hash_program
-from solvent.runtime.vm.plan import MAX_PROGRAMS, StepPlan
-from solvent.runtime.vm.program import Named, Node, Program
+from solvent.runtime.vm.plan import MAX_ORDER, MAX_PROGRAMS, StepPlan
+from solvent.runtime.vm.program import MAX_EXACT_NODES, MAX_EXACT_PROGRAM_BYTES, Named, Node, Program
 from tests.solvent.certificates.local_folders import LocalRun, forge_local, read_verdict, run_local
 from tests.solvent.certificates.verifying import list_standings
 
@@ -222,6 +237,40 @@ def test_the_work_of_a_replay_follows_the_order_and_its_memory_the_largest_progr
         work = measure_work([TaskReplay(certified, certified.last, segments, pytest.fail)])
         assert (work.steps, work.operations) == (sum(runs), runs[0] * cheap.gas + runs[1] * expensive.gas)
         assert work.memory == measure_memory(expensive, STATE_COPIES)
+
+
+def test_a_replay_does_not_count_the_rows_that_a_short_batch_leaves_unread(honest: LocalRun) -> None:
+    certified = verify_tasks(claim_stored(honest, pack([TRAINING, cut_training(1)])))
+    work = measure_work([TaskReplay(certified, certified.last, range(1, 5), pytest.fail)])
+    assert work.samples == 6 * BATCH + 2
+
+
+def test_the_programs_of_any_one_task_have_room() -> None:
+    largest = [bytes([index]) * MAX_EXACT_PROGRAM_BYTES for index in range(MAX_PROGRAMS + 2)]
+    train = pack_steps(largest[:MAX_PROGRAMS], bytes(range(MAX_PROGRAMS)) * (MAX_ORDER // MAX_PROGRAMS))
+    require_room([train, largest[-2], train], "")
+    with pytest.raises(LineageTooLarge, match="has room for"):
+        require_room([train, *largest[-2:]], "")
+    assert PROGRAM_ROOM < EVIDENCE_ROOM
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_a_task_of_the_most_and_largest_programs_is_certified_and_each_is_checked(honest: LocalRun) -> None:
+    def build_large(index: int) -> Program:
+        filler = Node("strided", (0, *[1] * 8, *[2**20 + index] * 8), (6,))
+        fillers = [filler] * min(MAX_EXACT_NODES - 10, (MAX_EXACT_PROGRAM_BYTES - 1000) // len(encode(filler)))
+        return extend(*fillers, Node("sub", (), (6, 5)))
+
+    programs = [build_large(index) for index in range(MAX_PROGRAMS)]
+    assert len(encode(programs[0])) > 0.99 * MAX_EXACT_PROGRAM_BYTES
+    evidence = claim_plan(honest, programs, bytes(range(MAX_PROGRAMS)))
+    text = encode_statement({MODEL_FILE: "0" * 64}, verify_tasks(evidence), evidence)
+    assert parse_statement(text).evidence == evidence
+
+    broken = replace(programs[-1], state=(Named("w", 10**6),))
+    with pytest.raises(InvalidCertificate, match="is invalid"):
+        verify_tasks(claim_plan(honest, [*programs[:-1], broken], bytes(range(MAX_PROGRAMS))))
 
 
 def test_one_large_program_keeps_a_plan_from_running_unannounced() -> None:

@@ -6,14 +6,21 @@ from pathlib import Path
 
 import pytest
 
-from solvent.certificates import InvalidCertificate
-from solvent.certificates.collecting import collect_evidence
+from solvent.certificates import InvalidCertificate, collecting
+from solvent.certificates.collecting import collect_evidence, list_lineage_programs
 from solvent.certificates.records import verify_evidence
 from solvent.certificates.saved_evidence import evidence_folder, locate_program
 from solvent.ml.submitter.engine.evidence import save_evidence
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import tasks
-from tests.solvent.certificates.chains import Site, prune_settled, read_evidence, shorten_retention, start_development
+from tests.solvent.certificates.chains import (
+    PLAN,
+    Site,
+    prune_settled,
+    read_evidence,
+    shorten_retention,
+    start_development,
+)
 from tests.support.verdicts import verify_accepting
 
 pytestmark = pytest.mark.extended
@@ -72,3 +79,19 @@ def test_forged_evidence_is_neither_collected_nor_verified(site: Site, task_id: 
             certified = verify_evidence(collect_evidence(site.client, task_id))
         assert len(warnings) == 2
         assert certified.list_lacking(certified.last) == ["stakes", "replays", "checkpoints", "programs"]
+
+
+@pytest.mark.thorough
+def test_a_certificate_without_room_lacks_the_oldest_step_programs(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    first = site.settle(PLAN._replace(rows=(1, 2)))
+    second = site.settle(PLAN._replace(rows=(3, 4), base=first))
+    whole = collect_evidence(site.client, second)
+    assert set(list_lineage_programs(site.client, second)) == set(whole.programs)
+
+    monkeypatch.setattr(collecting, "EVIDENCE_ROOM", len(encode(whole)) - 1)
+    reduced = collect_evidence(site.client, second)
+
+    assert len(encode(reduced)) < len(encode(whole))
+    certified = verify_evidence(reduced)
+    assert [certified.list_lacking(certified.lineage[name]) for name in (first, second)] == [["programs"], []]
+    assert certified.lineage[first].spec.init_program in certified.programs
