@@ -155,7 +155,7 @@ def test_an_interrupted_run_of_several_programs_resumes_to_the_same_bits(
     steps_run.clear()
     resumed = train_with_short_batches(certify=tmp_path / "resumed", include_data=True)
     assert steps_run == list(range(stop, 12))
-    assert "Step programs: 2" in (tmp_path / "resumed/README.md").read_text()
+    assert "Step programs: 2" in (tmp_path / "resumed" / "README.md").read_text()
     assert replay(tmp_path / "resumed")["verdict"] == "verified"
 
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "other home"))
