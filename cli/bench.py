@@ -21,7 +21,7 @@ from solvent.runtime.releases import DIGESTS
 SECTIONS = {
     "Training": (
         *("exact", "finetune", "large", "int8", "evaluation", "padding", "operators"),
-        *("workloads", "spread", "privacy"),
+        *("workloads", "spread", "privacy", "rollouts"),
     ),
     "Kernels": ("functions", "cross", "exhaustive", "sanitize", "gpu"),
     "Verification": ("protocol", "audit", "disputes", "detection", "tolerance", "noise", "leaps"),
@@ -545,6 +545,11 @@ WITHOUT_OPTIONS = {
         "training.padding",
         "Compare the cost of fine-tuning on chats: padded, and packed into one length or several.\n\n"
         "It needs transformers and peft.",
+    ),
+    "rollouts": (
+        "training.rollouts",
+        "Compare the CPU time of exact sampling with that of Transformers' generate.\n\n"
+        "It needs the huggingface extra, and downloads 270 MB.",
     ),
     "workloads": (
         "market.workloads",

@@ -13,6 +13,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional
 from transformers import Cache
+from transformers.generation.utils import ALL_CACHE_NAMES
 
 from solvent.ml.rollouts.settings import CannotSample
 
@@ -24,6 +25,8 @@ Entries = Mapping[str, Tensor]
 The keys are transposed, so that both of attention's matmuls read their right operand along its rows."""
 KEYS = "keys"
 VALUES = "values"
+ARGUMENT = ALL_CACHE_NAMES[0]
+"""The argument by which a model takes its cache: ``cache``, or ``past_key_values`` in older releases."""
 
 
 def get_position_axis(name: str) -> int:
@@ -48,15 +51,10 @@ class _ShapedCache(Cache):  # type: ignore[misc]
 
     def run(self, model: Model, tokens: Tensor, positions: Tensor) -> Tensor:
         """Return the logits [rows, N, V] of tokens [rows, N]. Raises `CannotSample`."""
-        logits: Tensor = model(
-            input_ids=tokens,
-            attention_mask=self._is_token,
-            position_ids=positions,
-            past_key_values=self,
-            use_cache=True,
-        ).logits
+        inputs = {"input_ids": tokens, "attention_mask": self._is_token, "position_ids": positions, ARGUMENT: self}
+        logits: Tensor = model(**inputs, use_cache=True).logits
         if not self.entries:
-            raise CannotSample("the model did not use its KV cache: turn its gradient checkpointing off")
+            raise CannotSample("the model did not use its KV cache")
         return logits
 
     def get_seq_length(self, layer_idx: int = 0) -> int | Tensor:

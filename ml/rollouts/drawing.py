@@ -6,6 +6,7 @@ Each row is drawn on its own, so its token does not depend on the other rows, or
 from __future__ import annotations
 
 import math
+from functools import reduce
 
 import numpy as np
 import torch
@@ -19,6 +20,8 @@ from solvent.runtime.vm.philox import key_words
 
 LEVELS = 2
 """A draw chooses a block of tokens, and then a token of it. One float32 sum over a vocabulary would lose rare ones."""
+MAX_BLOCK_WIDTH = 1536
+"""The cost of the second choice grows with the square of this. Qwen's vocabulary is 128 blocks of 1,187."""
 LOWEST_LOG = -32.0
 """Top-k and top-p never keep a token whose log-probability is below this."""
 HALVINGS = 24
@@ -42,44 +45,64 @@ def compute_numbers(seed: int, step: int, rows: int, length: int) -> Array:
 
 
 def draw_tokens(sampling: Sampling, logits: Tensor, numbers: Tensor) -> Tensor:
-    """Return the tokens [N] for logits [N, V], which are already divided by the temperature, and numbers [N, 2]."""
+    """Return the tokens [N] for logits [N, V], which are already divided by the temperature, and numbers [N, 2].
+
+    A large step stores the probabilities once, because it reads them as blocks. Otherwise its schedule would compute
+    the output layer again for each halving of top-k and top-p.
+    """
     rows, vocabulary = logits.shape
-    width = 1 << math.ceil(math.log2(vocabulary) / 2)
-    weights = compute_weights(sampling, logits)
+    probabilities = logits.softmax(-1)
+    cutoff = compute_cutoff(sampling, probabilities)
+    width = _choose_block_width(vocabulary)
     if vocabulary % width:
-        weights = functional.pad(weights, (0, -vocabulary % width))
-    blocks = weights.view(rows, -1, width)
+        probabilities = functional.pad(probabilities, (0, -vocabulary % width))
+    blocks = probabilities.view(rows, -1, width)
+    if cutoff is not None:
+        blocks = torch.where(blocks >= cutoff[:, :, None], blocks, 0.0)
     block = _choose(blocks.sum(-1), numbers[:, :1])
     within = blocks.flatten(0, 1)[torch.arange(rows) * blocks.shape[1] + block]
     return block * width + _choose(within, numbers[:, 1:])
 
 
-def compute_weights(sampling: Sampling, logits: Tensor) -> Tensor:
-    """Return the probabilities [N, V], with 0 for the tokens that a filter removes. They are not normalized again."""
-    weights = logits.softmax(-1)
-    if 0 < sampling.top_k < logits.shape[1]:
-        weights = _keep_largest(weights, 1.0, sampling.top_k)
+def compute_cutoff(sampling: Sampling, probabilities: Tensor) -> Tensor | None:
+    """Return the probability [N, 1] below which top-k, top-p and min-p remove a token; None if all are off."""
+    cutoffs = []
+    if 0 < sampling.top_k < probabilities.shape[1]:
+        cutoffs.append(_find_threshold(probabilities, 1.0, sampling.top_k))
     if sampling.top_p < 1:
-        weights = _keep_largest(weights, weights, sampling.top_p * weights.sum(-1, keepdim=True))
+        left = _sum_from(cutoffs[0], probabilities, probabilities) if cutoffs else probabilities.sum(-1, keepdim=True)
+        cutoffs.append(_find_threshold(probabilities, probabilities, sampling.top_p * left))
     if sampling.min_p:
-        weights = torch.where(weights >= sampling.min_p * weights.amax(-1, keepdim=True), weights, 0.0)
-    return weights
+        cutoffs.append(sampling.min_p * probabilities.amax(-1, keepdim=True))
+    return reduce(torch.maximum, cutoffs) if cutoffs else None
 
 
-def _keep_largest(weights: Tensor, amounts: Tensor | float, needed: Tensor | float) -> Tensor:
-    """Keep the fewest largest weights whose ``amounts`` add up to ``needed``.
+def _find_threshold(probabilities: Tensor, amounts: Tensor | float, needed: Tensor | float) -> Tensor:
+    """Return the threshold that keeps the fewest most probable tokens whose ``amounts`` add up to ``needed``.
 
-    The threshold is found by bisection, because a program sorts by comparing all pairs.
+    It is found by bisection, because a program sorts by comparing all pairs.
     """
-    threshold = torch.full((len(weights), 1), LOWEST_LOG)
+    log_threshold = torch.full((len(probabilities), 1), LOWEST_LOG)
     for halving in range(1, HALVINGS + 1):
-        higher = threshold - LOWEST_LOG / 2**halving
-        reached = torch.where(weights >= higher.exp(), amounts, 0.0).sum(-1, keepdim=True)
-        threshold = torch.where(reached >= needed, higher, threshold)
-    return torch.where(weights >= threshold.exp(), weights, 0.0)
+        higher = log_threshold - LOWEST_LOG / 2**halving
+        is_enough = _sum_from(higher.exp(), probabilities, amounts) >= needed
+        log_threshold = torch.where(is_enough, higher, log_threshold)
+    return log_threshold.exp()
+
+
+def _sum_from(threshold: Tensor, probabilities: Tensor, amounts: Tensor | float) -> Tensor:
+    return torch.where(probabilities >= threshold, amounts, 0.0).sum(-1, keepdim=True)
+
+
+def _choose_block_width(vocabulary: int) -> int:
+    """Return about the square root of a vocabulary, and a divisor if one is near: padding copies all probabilities."""
+    root = math.isqrt(vocabulary)
+    widths = range(root, MAX_BLOCK_WIDTH + 1)
+    return next((width for width in widths if vocabulary % width == 0), root)
 
 
 def _choose(weights: Tensor, number: Tensor) -> Tensor:
     """Return the first column whose cumulative weight exceeds that share of the total. It never has the weight 0."""
-    sums = weights.cumsum(-1)
+    columns = torch.arange(weights.shape[1])
+    sums = weights @ (columns[:, None] <= columns).float()  # `cumsum` of a long row can rise at a weight of 0
     return (number * sums[:, -1:] < sums).float().argmax(-1)

@@ -87,9 +87,8 @@ def trace_pass(
     weights = {spec.name: refs[spec.name].value for spec in kept if spec.name in state or spec.name in halves}
     written = {MODEL + CACHE + name: value for name, value in zip(example, values, strict=False)}
     metrics = {DRAWN: values[-1]} if sampling else {}
-    program = check_program(
-        builder.program(weights | written, metrics, optional=refs.keys() - weights.keys() - written.keys())
-    )
+    after = weights | written
+    program = check_program(builder.program(after, metrics, optional=refs.keys() - after.keys()))
     return check_program(narrow_program(program, halves)) if halves else program
 
 

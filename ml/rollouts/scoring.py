@@ -13,7 +13,7 @@ from torch.nn import functional
 
 from solvent.ml.rollouts.caches import AppendingCache, FreshCache, Model
 from solvent.ml.rollouts.drawing import draw_tokens
-from solvent.ml.rollouts.settings import Sampling
+from solvent.ml.rollouts.settings import CannotSample, Sampling
 from solvent.runtime.vm.instructions import BLOCK
 
 
@@ -27,6 +27,8 @@ def compute_logits(model: Model, sampling: Sampling, prompts: Tensor, is_prompt:
     """
     rows, length = completions.shape
     sampling.validate_prompts(tuple(prompts.shape), rows)
+    if getattr(model, "training", False) and getattr(model, "is_gradient_checkpointing", False):
+        raise CannotSample("the model would drop its KV cache: turn its gradient checkpointing off")
     if prompts.shape[1] == 1:
         prompts, is_prompt = functional.pad(prompts, (1, 0)), functional.pad(is_prompt, (1, 0))
     context = prompts[:, :-1]

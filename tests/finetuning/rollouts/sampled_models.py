@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import numpy as np
@@ -24,7 +25,7 @@ from solvent.ml.rollouts.drawing import draw_numbers
 from solvent.ml.rollouts.settings import Sampling
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.precision.half_programs import narrow_program
-from solvent.ml.training.tensors import Tensors, layout_of
+from solvent.ml.training.tensors import Tensors, dtype_name, layout_of
 from solvent.runtime import codec
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Input
@@ -93,37 +94,53 @@ def make_prompts(lengths: list[int], width: int) -> tuple[np.ndarray, np.ndarray
     return tokens * is_prompt, is_prompt
 
 
-class ExactScorer:
-    """What a training step computes of batches of one shape, as an exact program."""
+class ExactFunction:
+    """A function of a model's tensors and of a batch's fields, as an exact program for batches like ``example``."""
 
-    def __init__(self, model: nn.Module, sampling: Sampling, groups: int, width: int, shape: tuple[int, int]) -> None:
-        def score(tensors: dict[str, Tensor], *batch: Tensor) -> list[Tensor]:
-            prompts, is_prompt, completions = (field[0] for field in batch)
-            numbers = draw_numbers(completions)
-            logits = scoring.compute_logits(with_tensors(model, tensors), sampling, prompts, is_prompt, completions)
-            foreign = scoring.count_foreign(sampling, logits, completions, numbers)
-            return [logits, scoring.compute_log_probabilities(logits, completions), foreign]
+    def __init__(self, model: nn.Module, function: Callable[..., dict[str, Tensor]], example: Tensors) -> None:
+        names: list[str] = []
 
-        shapes = {"prompts": (groups, width), "is_prompt": (groups, width), "completions": shape}
-        fields = [Input("batch", name, "i32", (1, *own)) for name, own in shapes.items()]
+        def traced(tensors: dict[str, Tensor], *batch: Tensor) -> list[Tensor]:
+            results = function(tensors, *(field[0] for field in batch))
+            names[:] = results
+            return list(results.values())
+
+        fields = [Input("batch", name, dtype_name(array), (1, *array.shape)) for name, array in example.items()]
         with as_evaluated(model):
             tensors = list_tensors(model)
-            builder = Builder([*state_inputs(tensors, {}), *fields, Input("key", "key", "u32", (2,))])
+            weights = state_inputs(tensors, {})
+            builder = Builder([*weights, *fields, Input("key", "key", "u32", (2,))])
             refs = {spec.name: Ref(value) for value, spec in enumerate(builder.inputs)}
-            results = lower_function(model, builder, score, tensors, [], fields, refs)
-        names = ("logits", "log_probabilities", "foreign")
+            results = lower_function(model, builder, traced, tensors, [], fields, refs)
         metrics = {name: builder.materialise(ref).value for name, ref in zip(names, results, strict=True)}
-        program = check_program(
-            builder.program({f"model.{name}": refs[f"model.{name}"].value for name in tensors}, metrics)
-        )
+        program = check_program(builder.program({spec.name: refs[spec.name].value for spec in weights}, metrics))
         state = read_state(model)
         self._executor = Executor(check_program(narrow_program(program, find_halves(layout_of(state)))))
         self._executor.load(state)
 
-    def run(self, prompts: np.ndarray, is_prompt: np.ndarray, completions: np.ndarray, seed: int, step: int) -> Tensors:
+    def run(self, batch: Tensors, seed: int = 0, step: int = 0) -> Tensors:
         job = codec.replace(standalone_job(self._executor.checked), seed=seed)
-        batch = {"prompts": prompts[None], "is_prompt": is_prompt[None], "completions": completions[None]}
-        return self._executor.advance(job, step, batch, [])
+        return self._executor.advance(job, step, {name: array[None] for name, array in batch.items()}, [])
+
+
+class ExactScorer:
+    """What a training step computes of batches of one shape."""
+
+    def __init__(self, model: nn.Module, sampling: Sampling, groups: int, width: int, shape: tuple[int, int]) -> None:
+        def score(tensors: dict[str, Tensor], prompts: Tensor, is_prompt: Tensor, tokens: Tensor) -> dict[str, Tensor]:
+            numbers = draw_numbers(tokens)
+            logits = scoring.compute_logits(with_tensors(model, tensors), sampling, prompts, is_prompt, tokens)
+            return {
+                "logits": logits,
+                "log_probabilities": scoring.compute_log_probabilities(logits, tokens),
+                "foreign": scoring.count_foreign(sampling, logits, tokens, numbers),
+            }
+
+        shapes = {"prompts": (groups, width), "is_prompt": (groups, width), "completions": shape}
+        self._function = ExactFunction(model, score, {name: np.zeros(own, np.int32) for name, own in shapes.items()})
+
+    def run(self, prompts: np.ndarray, is_prompt: np.ndarray, completions: np.ndarray, seed: int, step: int) -> Tensors:
+        return self._function.run({"prompts": prompts, "is_prompt": is_prompt, "completions": completions}, seed, step)
 
 
 def compute_plain_logits(model: Any, prompt: np.ndarray, completion: np.ndarray) -> np.ndarray:
