@@ -45,6 +45,7 @@ nav:
       - Train:
           - docs/guides/local.md
           - docs/guides/hugging-face.md
+          - docs/guides/reinforcement-learning.md
           - docs/guides/continuing.md
           - docs/guides/several-machines.md
           - docs/guides/workloads.md

@@ -20,6 +20,7 @@ EXAMPLES = {
     "finetuning/sft.py": "Supervised fine-tuning on chats, with TRL and LoRA.",
     "finetuning/qlora.py": "QLoRA: fine-tuning on a base that bitsandbytes loads in 4 bits.",
     "finetuning/dpo.py": "Direct preference optimization, with TRL and LoRA.",
+    "finetuning/grpo.py": "Reinforcement learning with TRL's GRPO, in which a reader can check every token.",
     "finetuning/text_classification.py": "Sequence classification with the Trainer of Transformers.",
     "finetuning/masked_lm.py": "Masked language modelling.",
     "finetuning/embeddings.py": "Text embeddings with Sentence Transformers.",

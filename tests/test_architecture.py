@@ -137,6 +137,7 @@ ROOMS: dict[str, tuple[str, ...]] = {
         "live",
         "submitter",
         "train",
+        "online",
         "api",
         "workloads",
         "certificates",

@@ -112,7 +112,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
 
     Solvent does not see a loop that you wrote. It builds its own training step, and compares only that step with
     PyTorch. It prints which field of the data goes to which argument, the batches, and the number of updates. Check
-    that these match your loop.
+    that these match your loop. To keep your loop, use `solvent.record`.
 
     In exact mode, the same seed and inputs give the same weights. A call with another seed normally starts a new
     training, instead of resuming or loading the earlier one. The seed is the ``request``'s, else the trainer's, else
@@ -127,6 +127,9 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     the library's own keywords too, such as ``resume_from_checkpoint``, ``datamodule`` and ``ckpt_path``. By default it
     runs one task. In some cases, such as early stopping or a callback of your own, a task ends at each evaluation or
     checkpoint (docs/reference/trainers.md#parts-and-tasks).
+
+    TRL's ``GRPOTrainer`` and ``RLOOTrainer`` always sample and train on this machine's CPU. Without ``local``, a
+    network then repeats the updates and certifies them, which saves no work (docs/guides/reinforcement-learning.md).
 
     :param loss: None if the model returns its own, as Hugging Face models do.
     :param data: arrays, tensors, a data frame, a ``Dataset`` or ``DataLoader``, a path, or a pair (train, test).
@@ -169,9 +172,11 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
     # These import PyTorch, which must come after the check of its version.
+    from solvent.ml.api.online import Destination, train_online_trainer
     from solvent.ml.backend.folders.certified_folder import CertifiedFolder
     from solvent.ml.capture.frontends.accelerated import unwrap_prepared, validate_one_process
     from solvent.ml.capture.frontends.processes import explaining_processes
+    from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import find_online_class
     from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
     from solvent.ml.train.stages import build_adapter, run_stages
 
@@ -183,6 +188,9 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     validate_one_process(optimizer, data)
     settings |= {"batch_size": batch_size, "scheduler": unwrap_prepared(scheduler)}
     arguments = TrainArguments(objects, loop, settings, request, advance)
+    if find_online_class(model):
+        destination = Destination(local, certify, include_data, account, limit, name)
+        return train_online_trainer(arguments, metrics, accepted, destination)
     if stand_in := get_stand_in():
         return stand_in.train(arguments)
     library_trainer = None if loop is None else model

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Protocol
 from solvent.ml.live.terms import DiskTooSmall, LiveBatch, LiveSetup, Loss, StepRefused, TaskTooLarge, TooManyPrograms
 
 if TYPE_CHECKING:
-
     from solvent.ml.local.run import Finished
     from solvent.ml.training.tensors import Tensors
 

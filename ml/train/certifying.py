@@ -51,6 +51,11 @@ def _write(result: Result, path: Path, include_data: bool) -> None:
     except SolventError as error:
         remedy = result.command and f". Write it at no cost with: {result.command}"
         raise NoResult(f"the model is trained and loaded, but {path} was not written: {error}{remedy}") from error
+    announce_folder(path)
+
+
+def announce_folder(path: Path) -> None:
+    """Say that a certified folder is written, and how to verify it."""
     if explanation := explain_unfixed_files(path):
         print_line(explanation)
     print_line(f"Wrote the model and its certificate. {describe_verification(path)}")

@@ -20,7 +20,7 @@ from sentence_transformers.sparse_encoder import losses as sparse_losses
 
 import solvent
 from solvent.ml.capture.frontends.trainers import find_loop
-from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import REFUSED_TRAINERS
+from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import ONLINE_TRAINERS, REFUSED_TRAINERS
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from solvent.ml.training.datasets.errors import DataMalformed
 from tests.finetuning import tiny
@@ -160,14 +160,14 @@ def test_a_refusal_names_the_trainer_before_anything_is_paid(
 
 
 def test_a_subclass_of_a_refused_trainer_is_refused_with_both_names() -> None:
-    class Mine(trl.GRPOTrainer):
+    class Mine(trl.DistillationTrainer):
         def __init__(self) -> None:
             self.model = tiny.build_llama()
             self.args = transformers.TrainingArguments("out")
             self.state = transformers.TrainerState()
             self.processing_class = tiny.build_tokenizer()
 
-    with pytest.raises(UnsupportedTrainer, match=r"^Mine, a GRPOTrainer, is not supported: .* generates"):
+    with pytest.raises(UnsupportedTrainer, match=r"^Mine, a DistillationTrainer, is not supported: .* generates"):
         find_loop(Mine()).record()
 
 
@@ -182,5 +182,6 @@ def test_every_trainer_of_the_tested_versions_is_tested_or_refused() -> None:
                     bases.setdefault(node.name, set()).update(map(ast.unparse, node.bases))
     refused = {name for name in bases if REFUSED_TRAINERS.keys() & {name, *bases[name]}}
     methods = "_Base Base SFT DPO KTO ORPO CPO Reward SentenceTransformer CrossEncoder SparseEncoder MultiVectorEncoder"
-    assert bases.keys() - refused == {f"{method}Trainer" for method in methods.split()}
+    online = {name for name in bases if {name, *bases[name]} & set(ONLINE_TRAINERS)}  # overrides are refused
+    assert bases.keys() - refused - online == {f"{method}Trainer" for method in methods.split()}
     assert REFUSED_TRAINERS.keys() - bases.keys() == {"PPOTrainer", "A2POTrainer", "SSDTrainer"}  # of earlier releases

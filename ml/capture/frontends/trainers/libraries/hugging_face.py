@@ -122,7 +122,7 @@ class TransformersLoop(LibraryLoop):
         super().__init__(_with_companions(unwrap(trainer.model), trainer))
         self.trainer = trainer
         self.seed = self.own_seed = trainer.args.seed
-        self._keywords = keywords or {}
+        self.keywords = keywords or {}
         self._arguments = trainer.args
         """The user's own. A quiet run has a changed copy."""
         self._state = trainer.state
@@ -191,7 +191,7 @@ class TransformersLoop(LibraryLoop):
         return has_users_code(self.trainer)
 
     def find_checkpoint(self) -> Any:
-        return self._keywords.get(RESUME) or None
+        return self.keywords.get(RESUME) or None
 
     def locate_checkpoint(self, checkpoint: Any) -> Path | None:
         if checkpoint is True:
@@ -294,7 +294,7 @@ class TransformersLoop(LibraryLoop):
             else:
                 stack.enter_context(self._replaying())
             stack.enter_context(without_scaling(scaler))
-            stack.enter_context(_ignoring_liger(trainer))
+            stack.enter_context(ignoring_liger(trainer))
             stack.callback(remove_noise, trainer)
             if self._guard.is_watching:  # the comparison really clips
                 stack.enter_context(assigning(trainer.accelerator, clip_grad_norm_=nn.utils.clip_grad_norm_))
@@ -308,12 +308,12 @@ class TransformersLoop(LibraryLoop):
                     with refusing_new_parameter_hooks(self.model, "create_optimizer"):
                         self._own_optimizer = trainer.create_optimizer()
                 trainer.optimizer = self._own_optimizer
-            stack.enter_context(self._watching(_unwrap_optimizer(trainer.optimizer), is_quiet))
+            stack.enter_context(self._watching(unwrap_optimizer(trainer.optimizer), is_quiet))
             stack.enter_context(assigning(trainer, compute_loss=compute_loss))
             stack.enter_context(self._wrappers.guarding(trainer, *OF_THE_LOSS))
             if self._arguments.eval_on_start:
                 stack.enter_context(surrounding(trainer, "_run_epoch", self._after_first_evaluation))
-            keywords = {name: value for name, value in self._keywords.items() if name != RESUME}
+            keywords = {name: value for name, value in self.keywords.items() if name != RESUME}
             if self.checkpoint is not None:
                 keywords[RESUME] = self.checkpoint
                 stack.enter_context(skipping_idle_update(trainer))
@@ -579,7 +579,7 @@ class TransformersLoop(LibraryLoop):
 
     def _read_settings(self) -> Settings:
         trainer = self.trainer
-        optimizer = _unwrap_optimizer(trainer.optimizer)
+        optimizer = unwrap_optimizer(trainer.optimizer)
         return read_schedules(self._list_schedulers()) | {
             "the optimizer": "the first one" if optimizer is self.optimizer else "another one",
             "max_grad_norm": trainer.args.max_grad_norm,
@@ -680,7 +680,7 @@ def _as_one_program(trainer: Any, model: nn.Module, batch: dict[str, Any]) -> It
     accumulation = {ACCUMULATED: batch.pop(ACCUMULATED)} if ACCUMULATED in batch else {}
     with (
         assigning(trainer, **accumulation),
-        _ignoring_liger(trainer),
+        ignoring_liger(trainer),
         without_liger([model]),
         with_plain_heads(),
         adding_noise(trainer, batch),
@@ -694,7 +694,7 @@ def _as_one_program(trainer: Any, model: nn.Module, batch: dict[str, Any]) -> It
 
 
 @contextmanager
-def _ignoring_liger(trainer: Any) -> Iterator[None]:
+def ignoring_liger(trainer: Any) -> Iterator[None]:
     """Turn ``use_liger_kernel`` off in this block. Some of TRL's trainers keep a copy of it."""
     with ExitStack() as stack:
         for owner in (trainer, trainer.args):
@@ -721,7 +721,7 @@ def _hiding_new_bars() -> AbstractContextManager[Any]:
     return assigning(trainer_callback, tqdm=functools.partial(trainer_callback.tqdm, disable=True))
 
 
-def _unwrap_optimizer(optimizer: Any) -> Any:
+def unwrap_optimizer(optimizer: Any) -> Any:
     """Return the optimizer inside Accelerate's wrappers, which a trainer has once it has begun to train."""
     while hasattr(optimizer, "optimizer"):
         optimizer = optimizer.optimizer

@@ -29,6 +29,10 @@ _OF_LIGHTNING = """
     strategy.load_model_state_dict strategy.precision_plugin.backward strategy.remove_checkpoint
     fit_loop.epoch_loop.val_loop._on_evaluation_end fit_loop.epoch_loop.val_loop._results.metrics
 """
+_OF_ONLINE_TRAINERS = """
+    _generate_and_score_completions _calculate_rewards _get_per_token_logps_and_entropies _compute_loss
+    _tokenize_prompts _step _buffered_inputs _metrics _logs eos_token_ids accelerator.gather accelerator.reduce
+"""
 OF_TRAINERS = (
     # A trainer's base class by package and name, the library that has the names, and their paths from the trainer.
     ("transformers.Trainer", "transformers", _OF_TRANSFORMERS),
@@ -36,6 +40,8 @@ OF_TRAINERS = (
     ("trl.KTOTrainer", "trl", "_compute_kl_logps calculate_KL desirable_weight undesirable_weight"),
     ("trl.ORPOTrainer", "trl", "odds_ratio_loss get_batch_logps store_metrics"),
     ("trl.CPOTrainer", "trl", "cpo_loss get_batch_logps store_metrics"),
+    ("trl.GRPOTrainer", "trl", _OF_ONLINE_TRAINERS),
+    ("trl.RLOOTrainer", "trl", _OF_ONLINE_TRAINERS),
     ("lightning.Trainer", "lightning", _OF_LIGHTNING),
     ("pytorch_lightning.Trainer", "pytorch_lightning", _OF_LIGHTNING),
 )
@@ -43,8 +49,13 @@ OF_MODULES = (
     # The same for the names in a library's modules, with their paths from its package.
     ("transformers.Trainer", "transformers", "utils.import_utils.is_fake_tensor"),
     ("trl.KTOTrainer", "trl", "trainer.kto_trainer.torch"),
+    *(
+        (f"trl.{method.upper()}Trainer", "trl", f"trainer.{method}_trainer.{name}")
+        for method in ("grpo", "rloo")
+        for name in ("nanmin", "nanmax", "use_adapter", "disable_gradient_checkpointing")
+    ),
 )
-LOWEST_TESTED = {"trl.KTOTrainer": "1.20"}
+LOWEST_TESTED = dict.fromkeys(("trl.KTOTrainer", "trl.GRPOTrainer", "trl.RLOOTrainer"), "1.20")
 """The trainers that need a later release than their library's oldest. TRL 1.0 has another implementation of KTO."""
 
 

@@ -7,6 +7,7 @@ own subclass adds are accepted: only the user's code reads them, and that runs a
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from solvent.ml.capture.frontends.processes import ONE_WORKER, START_ONE, advise_accumulation
@@ -74,15 +75,23 @@ UNKNOWN = "Solvent does not know what it does"
 LIBRARIES = ("transformers", "trl", "sentence_transformers")
 
 
-def validate_arguments(arguments: Any, has_optimizer: bool) -> None:
-    """Raise `UnsupportedTrainer` for arguments that cannot be honoured. ``has_optimizer``: ``optim`` is unread."""
+def validate_arguments(
+    arguments: Any, has_optimizer: bool, accepted: Collection[str] = (), refused: Mapping[str, str] | None = None
+) -> None:
+    """Raise `UnsupportedTrainer` for arguments that cannot be honoured.
+
+    :param has_optimizer: whether ``optim`` is unread.
+    :param accepted: with ``refused``, what a kind of trainer adds to the tables above.
+    """
+    reasons = {**REFUSED, **(refused or {})}
+    unchecked = HONOURED.union(HARMLESS, accepted) - reasons.keys()
     problems = []
     for name, field in _find_library_fields(type(arguments)).items():
-        if not field.init or name in HONOURED or name in HARMLESS:
+        if not field.init or name in unchecked:
             continue
         value = getattr(arguments, name)
         if not _is_default(value, field):
-            problems.append(f"{name}={value!r:.60} is not supported: {REFUSED.get(name, UNKNOWN)}")
+            problems.append(f"{name}={value!r:.60} is not supported: {reasons.get(name, UNKNOWN)}")
     optim = getattr(arguments.optim, "value", arguments.optim)
     if not has_optimizer and (refusal := find_refusal(optim)):
         problems.append(f"optim={optim!r} {refusal}")

@@ -11,9 +11,7 @@ from solvent.runtime.errors import SolventError
 
 GENERATES = "it trains on text that the model generates during training, but a task's batches must be known in advance"
 REFUSED_TRAINERS = {
-    "GRPOTrainer": GENERATES,
     "AsyncGRPOTrainer": GENERATES,
-    "RLOOTrainer": GENERATES,
     "OnlineDPOTrainer": GENERATES,
     "DistillationTrainer": GENERATES,
     "AsyncDistillationTrainer": GENERATES,
@@ -28,6 +26,8 @@ REFUSED_TRAINERS = {
     "SSDTrainer": GENERATES,
 }
 """The libraries' classes that are refused, with all their subclasses."""
+ONLINE_TRAINERS = ("GRPOTrainer", "RLOOTrainer")
+"""The classes that generate too, and that `solvent.ml.online` runs. No task file can hold their training."""
 
 
 def _list_library_classes(trainer: Any) -> list[type]:
@@ -35,8 +35,18 @@ def _list_library_classes(trainer: Any) -> list[type]:
     return [kind for kind in type(trainer).__mro__ if kind.__module__.startswith(("trl.", "sentence_transformers."))]
 
 
+def find_online_class(trainer: Any) -> type | None:
+    """Return the one of the `ONLINE_TRAINERS` that a trainer is an instance of; None if it is of neither."""
+    return next((kind for kind in reversed(_list_library_classes(trainer)) if kind.__name__ in ONLINE_TRAINERS), None)
+
+
 def validate_kind(trainer: Any) -> None:
     """Raise `UnsupportedTrainer` for a trainer whose method of training cannot be a task."""
+    if find_online_class(trainer):
+        raise UnsupportedTrainer(
+            f"{type(trainer).__name__} samples while it trains, so it cannot be compiled in advance: pass it to "
+            "solvent.train in a script"
+        )
     for kind in _list_library_classes(trainer):
         if kind.__name__ == "GKDTrainer" and not trainer.lmbda and not trainer.seq_kd:
             continue
