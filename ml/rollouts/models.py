@@ -18,18 +18,23 @@ from solvent.ml.rollouts.settings import CannotSample, Sampling
 ATTENTION_LAYERS = frozenset({"attention", "full_attention", "sliding_attention", "chunked_attention"})
 TOLERANCE = 1e-3
 """By how much of their spread a position's logits may differ. Rounding makes about 1e-5."""
+SHORT = 3
+"""The tokens of a short prompt, and of its completion."""
 REMEDY = "use a decoder-only model whose layers all have softmax attention, such as Llama, Qwen3 or Gemma 3"
 
 
 def validate_model(model: Any, sampling: Sampling) -> None:
     """Raise `CannotSample` unless a Transformers model, with or without adapters, can be sampled from exactly.
 
-    It takes two forward passes over one row of the greatest length, and leaves the model as it was.
+    It takes about two forward passes over one row of the greatest length, and leaves the model as it was.
     """
     _validate_layers(model)
     _validate_length(model, sampling)
+    width = sampling.context_width + sampling.max_length
     with as_evaluated(model), torch.no_grad(), torch.random.fork_rng(devices=[]):
-        _compare_with_plain_pass(model, sampling)
+        _compare_with_plain_pass(model, 0, sampling.context_width, width)
+        if width > 2 * SHORT:  # a short row at the cache's end shows whether padding moves the model's positions
+            _compare_with_plain_pass(model, width - 2 * SHORT, width - SHORT, width)
 
 
 def find_rotary_limit(model: Any) -> int | None:
@@ -73,33 +78,34 @@ def _validate_length(model: Any, sampling: Sampling) -> None:
         )
 
 
-def _compare_with_plain_pass(model: Any, sampling: Sampling) -> None:
-    """Compare the logits of one random row with a padded prompt, as the step and as the sampler compute them."""
-    start = sampling.context_width
-    padding = min(1, start - 1)
+def _compare_with_plain_pass(model: Any, empty: int, start: int, width: int) -> None:
+    """Compare the logits of a random completion from index ``start`` to ``width``, as step and sampler compute them.
+
+    The cache begins with ``empty`` positions, and the prompt after them with a padding token if it has room for one.
+    """
+    first = min(empty + 1, start - 1)
     vocabulary = model.config.get_text_config().vocab_size
-    tokens = torch.randint(vocabulary, (1, start + sampling.max_length), generator=torch.Generator().manual_seed(0))
-    is_token = (torch.arange(tokens.shape[1]) >= padding).long()[None]
+    tokens = torch.randint(vocabulary, (1, width), generator=torch.Generator().manual_seed(0))
+    is_token = (torch.arange(width) >= first).long()[None]
     positions = compute_positions(is_token)
-    unpadded = model(input_ids=tokens[:, padding:], attention_mask=is_token[:, padding:], use_cache=False)
-    plain = unpadded.logits[:, start - padding :]
+    unpadded = model(input_ids=tokens[:, first:], attention_mask=is_token[:, first:], use_cache=False)
+    plain = unpadded.logits[:, start - first :]
+    kind = model.config.model_type
     try:
-        read = FreshCache(0, is_token[:, :start])
-        read.run(model, tokens[:, :start], positions[:, :start])
+        read = FreshCache(empty, is_token[:, :start])
+        read.run(model, tokens[:, empty:start], positions[:, empty:start])
         scored = AppendingCache(start, is_token, read.entries)
         whole = scored.run(model, tokens[:, start:], positions[:, start:])
         decoded = WritingCache(torch.tensor(start), is_token, scored.entries, 1)
-        first = decoded.run(model, tokens[:, start, None], positions[:, start, None])
+        single = decoded.run(model, tokens[:, start, None], positions[:, start, None])
     except Exception as error:  # whatever the model's code raises
-        raise CannotSample(
-            f"the model ({model.config.model_type}) does not run with a KV cache of fixed size ({error}): {REMEDY}"
-        ) from error
-    gap = max(_measure_gap(whole, plain), _measure_gap(first, plain[:, :1]))
-    if not gap <= TOLERANCE:
-        raise CannotSample(
-            f"with a KV cache of fixed size, the logits of the model ({model.config.model_type}) differ from those of "
-            f"its plain forward pass by {gap:.1%}, so it masks or numbers positions in a way of its own: {REMEDY}"
-        )
+        raise CannotSample(f"the model ({kind}) fails with a KV cache of fixed size ({error}): {REMEDY}") from error
+    for gap in (_measure_gap(whole, plain), _measure_gap(single, plain[:, :1])):
+        if not gap <= TOLERANCE:
+            raise CannotSample(
+                f"with a KV cache of fixed size, the logits of the model ({kind}) differ from those of its plain "
+                f"forward pass by {gap:.1%}, so it masks or numbers positions in a way of its own: {REMEDY}"
+            )
 
 
 def _measure_gap(logits: Tensor, plain: Tensor) -> float:

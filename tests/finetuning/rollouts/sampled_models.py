@@ -58,9 +58,8 @@ ARCHITECTURES: dict[str, dict[str, Any]] = {
     "phi3": {"num_key_value_heads": 2, "sliding_window": 5},
     "gemma2": WINDOWED | MIXED_LAYERS | {"attn_implementation": "eager"},
     "gpt_neox": {},
-    "olmo2": GROUPED,
+    "bloom": {},
     "smollm3": GROUPED,
-    "granite": GROUPED,
     "qwen3_moe": GROUPED | {"num_experts": 4, "num_experts_per_tok": 2, "moe_intermediate_size": 16},
 }
 

@@ -13,7 +13,7 @@ import transformers
 from solvent.ml.rollouts.models import validate_model
 from solvent.ml.rollouts.scoring import compute_logits
 from solvent.ml.rollouts.settings import CannotSample, Sampling
-from tests.finetuning.rollouts.sampled_models import END, PAD, VOCABULARY, build_model, make_prompts
+from tests.finetuning.rollouts.sampled_models import END, GROUPED, PAD, VOCABULARY, build_model, make_prompts
 
 pytestmark = pytest.mark.usefixtures("library_warnings")
 
@@ -28,6 +28,10 @@ REFUSED: dict[str, tuple[dict[str, Any], str]] = {
         "beyond 16 the model rescales its rotary embedding",
     ),
     "gpt_neo": ({"attention_types": [[["global", "local"], 1]], "window_size": 4}, "differ from those of its plain"),
+    "llama4_text": (  # it scales its queries by their index, padding included
+        GROUPED | {"intermediate_size_mlp": 8, "no_rope_layers": [1, 0], "floor_scale": 8},
+        "differ from those of its plain",
+    ),
     "llama": ({"is_causal": False}, "differ from those of its plain"),
 }
 
