@@ -1,7 +1,8 @@
 """The Solvent Python SDK.
 
 `solvent.train` trains a model in one call, `solvent.evaluate` scores one, and `solvent.submit` starts a `Run` with any
-plan. `solvent.dev` starts a development chain for them. `solvent.Client` is the JSON-RPC client: it reads the chain,
+plan. `solvent.record` certifies your own loop while it runs.
+`solvent.dev` starts a development chain for them. `solvent.Client` is the JSON-RPC client: it reads the chain,
 signs and submits extrinsics, transfers blobs and verifies storage proofs.
 `solvent.verify_folder` checks a certified model against a chain, and `solvent.verify_by_replay` without one.
 """
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from solvent.keys import ProxySeed
     from solvent.light import LightClient
     from solvent.ml.api.evaluate import evaluate
+    from solvent.ml.api.record import record
     from solvent.ml.api.train import train
     from solvent.ml.backend.inputs.start_state import Start
     from solvent.ml.certificates.verifying import verify_by_replay
@@ -53,6 +55,7 @@ __all__ = [
     "evaluate",
     "follow_loss",
     "public_key",
+    "record",
     "submit",
     "train",
     "verify_by_replay",
@@ -62,6 +65,7 @@ __all__ = [
 
 _MODULES = {
     "ml.api.train": ("train",),
+    "ml.api.record": ("record",),
     "ml.api.evaluate": ("evaluate",),
     "ml.submitter.plan": ("Parts", "Rule", "Single"),
     "ml.submitter.run": ("Run", "submit"),

@@ -11,6 +11,7 @@ from solvent.ml.errors import InvalidRequest, KnownDifference
 from solvent.ml.training.differences import Difference, Kind
 
 NOTHING_TRAINED = "Solvent may not do what your script says, so nothing was trained or paid."
+OWN_LOOP = "If you have written the loop, `with solvent.record(...)` certifies it on this machine, and guesses nothing."
 
 
 def read_accept(accept: str | Iterable[str], certifies: bool = False) -> frozenset[Kind]:
@@ -32,4 +33,5 @@ def require_accepted(
     refused = [difference for difference in dict.fromkeys(differences) if difference.kind not in accepted]
     if refused:
         lines = (f'- {text} To allow it, give `accept="{kind}"`.' for kind, text in refused)
-        raise KnownDifference("\n".join((outcome, *lines)))
+        advice = [OWN_LOOP] if any(kind is Kind.LOOP for kind, _ in refused) else []
+        raise KnownDifference("\n".join((outcome, *lines, *advice)))

@@ -143,7 +143,7 @@ def _widen(value: Any) -> Any:
     return torch.float32 if isinstance(value, torch.dtype) and value in NARROW else value
 
 
-def _dispatch_with_weight(public_api: Any, operands: Any, /, *args: Any, **kwargs: Any) -> Any:
+def dispatch_with_weight(public_api: Any, operands: Any, /, *args: Any, **kwargs: Any) -> Any:
     """Call the active modes, without losing the ``weight`` of ``l1_loss``.
 
     PyTorch lists it among the operands but does not pass it on. The comparison runs under `_Wider` too, so it would
@@ -190,7 +190,7 @@ def disabling_wrappers() -> Iterator[FoundWrappers]:
         (torch, "compile", _compile),
         (nn.parallel, "DistributedDataParallel", _OneProcess),
         (torch, "set_default_dtype", set_wider_default),
-        (functional, "handle_torch_function", _dispatch_with_weight),
+        (functional, "handle_torch_function", dispatch_with_weight),
         (autocast, "__enter__", enter_disabled),
         (checkpoint.CheckpointFunction, "apply", lambda function, _, *args: function(*args)),
         (checkpoint, RECOMPUTATION, lambda *_, **__: iter((None,))),

@@ -87,6 +87,7 @@ def test_a_refusal_has_every_difference_that_is_not_accepted() -> None:
     assert str(refusal.value).splitlines()[1:] == [
         '- About loop. To allow it, give `accept="loop"`.',
         '- About step. To allow it, give `accept="step"`.',
+        "If you have written the loop, `with solvent.record(...)` certifies it on this machine, and guesses nothing.",
     ]
     require_accepted(differences, set(Kind))
 

@@ -1,0 +1,153 @@
+"""Comparing every exact update with the loop's own, tensor by tensor.
+
+No fixed tolerance separates rounding from a fault. A ReLU at 0 changes a tenth of a small layer's gradient, and Adam
+turns the rounding of a bias before batch norm into a full step, while a hook may scale gradients by a thousandth.
+So the gaps are summed over the updates, and once a tensor's sum is above `BUDGET`, that update is repeated in PyTorch
+from its tape. The loop must have done what the tape does, and the exact result must differ from it no more than
+PyTorch's own does if its weights are rounded otherwise.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+
+import numpy as np
+
+from solvent.ml.live.mirrors import MODEL
+from solvent.ml.loops.errors import Fault
+from solvent.ml.loops.reference import LOSS, Noise, Reference
+
+Arrays = Mapping[str, np.ndarray]
+ROUNDING = 2.0**-23
+BUDGET = 1e-3
+"""The sum of a tensor's gaps that nothing has explained. A gap is a share of the tensor's movement in its update."""
+USUAL_FACTOR, USUAL_DECAY, USUAL_LIMIT = 4.0, 0.98, 0.02
+"""A few times an explained gap is not summed, for a while. Above the limit, two repetitions in a row must show it."""
+LOOP_TOLERANCE, EXACT_TOLERANCE = 1e-4, 1e-3
+"""The gaps from the repetition to the loop, and from the loop to the exact update, that need no explanation."""
+SPREAD_FACTOR = 4.0
+LOOP_TRIALS, EXACT_TRIALS = 12, 32
+OTHER_THAN_TAPE = (
+    "the loop's update of {} differs by {:.2%} from what its calls of PyTorch give. Something else has changed a "
+    "gradient, a weight or a buffer: a backward hook, a write through NumPy, or a forward pass under no_grad in "
+    "training mode"
+)
+OTHER_THAN_EXACT = (
+    "the exact update of {} differs by {:.2%} from the loop's, which is more than rounding explains. An autograd "
+    "function may read a variable that has changed, or the exact optimizer may treat a missing gradient otherwise"
+)
+DIVERGED = "the training has diverged: {} is infinite or NaN. Lower the learning rate, or skip such a batch"
+
+
+class Comparison:
+    """Mutable: what is known about the rounding of one training."""
+
+    def __init__(self) -> None:
+        self.repeats = 0
+        """The number of updates that were repeated."""
+        self.most_trials = 0
+        """The most repetitions with noise that one gap needed. After `EXACT_TRIALS`, the update is refused."""
+        self._sums: defaultdict[str, float] = defaultdict(float)
+        self._usual: defaultdict[str, float] = defaultdict(float)
+        self._explained: dict[str, float] = {}
+        self._largest_gradient = 0.0
+        self._scratch = np.empty(0, np.float32)
+
+    @np.errstate(all="ignore")
+    def validate(self, own: Arrays, exact: Arrays, reference: Reference) -> None:
+        """Raise `Fault` unless the ``exact`` result of an update is the loop's ``own``, up to rounding."""
+        before = reference.held.arrays
+        movements = {name: self._measure(array, before.get(name)) for name, array in own.items()}
+        movements[LOSS] = max(movements[LOSS], 1.0)
+        gaps = {}
+        for name, array in own.items():
+            if not math.isfinite(movements[name]) and not np.isfinite(array).all() and not reference.is_buffer(name):
+                raise Fault(DIVERGED.format(_describe(name)))
+            gaps[name] = self._compute_gap(array, exact[name], movements[name])
+            self._sums[name] += max(gaps[name] - self._usual[name], 0.0)
+            self._usual[name] *= USUAL_DECAY
+        if self.repeats and max(self._sums.values()) <= BUDGET:
+            return
+
+        self.repeats += 1
+        self._explain(own, exact, movements, reference)
+        self._sums.clear()
+        for name, gap in gaps.items():
+            limit = max(USUAL_LIMIT, USUAL_FACTOR * self._explained.get(name, 0.0))
+            self._usual[name] = max(self._usual[name], min(USUAL_FACTOR * gap, limit))
+        self._explained = gaps
+
+    def _explain(self, own: Arrays, exact: Arrays, movements: Mapping[str, float], reference: Reference) -> None:
+        self._largest_gradient = max(self._largest_gradient, reference.measure_gradients())
+        repeated = reference.repeat(Noise())
+        spreads = dict.fromkeys(own, 0.0)
+
+        def validate(other: Arrays, tolerance: float, noises: Sequence[Noise], cause: str) -> None:
+            distances = {name: self._measure(own[name], other[name]) for name in own}
+            allowed = {name: tolerance * _finite(movements[name]) + 2 * self._round(own[name]) for name in own}
+            unexplained = list(own)
+            for trials, noise in enumerate([None, *noises]):
+                if noise is not None:
+                    nudged = reference.repeat(noise)
+                    for name in own:
+                        if own[name].dtype.kind == "f":
+                            spreads[name] = max(spreads[name], _finite(self._measure(nudged[name], repeated[name])))
+                unexplained = [
+                    one for one in unexplained if distances[one] > allowed[one] + SPREAD_FACTOR * spreads[one]
+                ]
+                if not unexplained:
+                    self.most_trials = max(self.most_trials, trials)
+                    return
+            shares = {name: distances[name] / (_finite(movements[name]) or distances[name]) for name in unexplained}
+            worst = max(shares, key=shares.__getitem__)
+            raise Fault(cause.format(_describe(worst), shares[worst]))
+
+        validate(repeated, LOOP_TOLERANCE, [Noise(seed, ROUNDING) for seed in range(LOOP_TRIALS)], OTHER_THAN_TAPE)
+        validate(exact, EXACT_TOLERANCE, list(self._list_noises()), OTHER_THAN_EXACT)
+
+    def _list_noises(self) -> Iterable[Noise]:
+        """Yield 2 to 32 roundings. A gradient's are absolute, since a small one is a difference of large ones."""
+        for trial in range(EXACT_TRIALS):
+            size = ROUNDING * 2 ** min(1 + trial // 4, 5)
+            yield Noise(LOOP_TRIALS + trial, size, size * self._largest_gradient, trial < EXACT_TRIALS // 2)
+
+    def _compute_gap(self, own: np.ndarray, exact: np.ndarray, movement: float) -> float:
+        """Return the distance beyond one rounding of each value, as a share between 0 and 1 of the movement."""
+        distance = self._measure(own, exact)
+        if not distance:
+            return 0.0
+        if own.dtype.kind != "f" or not math.isfinite(distance):
+            return 1.0
+        movement = _finite(movement)
+        excess = distance if distance < 16 * ROUNDING * movement else distance - self._round(own)
+        return max(excess, 0.0) / (movement + distance)
+
+    def _round(self, array: np.ndarray) -> float:
+        return ROUNDING * _finite(self._measure(array, None)) if array.dtype.kind == "f" else 0.0
+
+    def _measure(self, one: np.ndarray, other: np.ndarray | None) -> float:
+        """Return the distance between two arrays, or from 0. It is infinite if a difference is not finite."""
+        if one.dtype == np.float32:
+            difference = one
+            if other is not None:
+                if self._scratch.size < one.size:
+                    self._scratch = np.empty(one.size, np.float32)
+                difference = np.subtract(one, other, out=self._scratch[: one.size].reshape(one.shape))
+            if (square := float(np.vdot(difference, difference))) < math.inf:
+                return math.sqrt(square)
+        wide, other_wide = one.astype(np.float64), np.asarray(0.0 if other is None else other, np.float64)
+        is_equal = (wide == other_wide) | (np.isnan(wide) & np.isnan(other_wide))
+        distance = float(np.linalg.norm(np.where(is_equal, 0.0, wide - other_wide).ravel()))
+        return math.inf if math.isnan(distance) else distance
+
+
+def _finite(number: float) -> float:
+    return number if math.isfinite(number) else 0.0
+
+
+def _describe(name: str) -> str:
+    if name == LOSS:
+        return "the loss"
+    return name.removeprefix(MODEL) if name.startswith(MODEL) else f"the optimizer's state of {name.partition('.')[2]}"

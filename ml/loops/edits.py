@@ -1,0 +1,218 @@
+"""Finding what a loop changes besides its optimizer's step: weights, buffers, gradients and the optimizer's state.
+
+Values are compared with copies, bit for bit, so it does not matter how they were changed, or by how little. An edit
+that changes nothing, or is undone before it matters, is no fault. The log of writes only supplies the line.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from solvent.ml.live.mirrors import MODEL, list_mirrors
+from solvent.ml.loops.errors import Fault, Line, find_line
+from solvent.ml.loops.functions import Function
+
+MAX_WRITES = 100_000
+EDITED_WEIGHT = (
+    "the loop has changed the weight {} outside optimizer.step(), as an update by hand, a second optimizer or a "
+    "rollback does. Only one optimizer from torch.optim may change the weights"
+)
+EDITED_BUFFER = (
+    "the loop has changed the buffer {} outside the forward pass of a training batch. If batch norm did that in an "
+    "evaluation, call model.eval() first"
+)
+EDITED_STATE = "the loop has changed the optimizer's state of {}, which only optimizer.step() may do"
+EDITED_GRADIENT = (
+    "the loop has changed the gradient of {}. Between backward() and optimizer.step(), only clip_grad_norm_ of all "
+    "trained parameters may change gradients"
+)
+HOOK = "a hook has changed the gradient of {}. A hook may only read gradients"
+Counters = dict[tuple[str, str], Any]
+"""The numbers of an optimizer's state, such as ``step``, by a parameter's name in the state and their own."""
+
+
+def as_array(tensor: Tensor) -> np.ndarray:
+    """Return a view of a tensor's memory."""
+    return tensor.detach().numpy()
+
+
+def is_same(one: np.ndarray | None, other: np.ndarray | None) -> bool:
+    """Return whether two arrays have equal values, or are both missing."""
+    if one is None or other is None:
+        return one is other
+    return np.array_equal(one, other) or np.array_equal(one, other, equal_nan=True)
+
+
+def get_storage(tensor: Tensor | None) -> int | None:
+    """Return what identifies the memory of a tensor and of its views."""
+    is_plain = tensor is not None and torch._C._has_storage(tensor)
+    return tensor.untyped_storage()._cdata if tensor is not None and is_plain else None
+
+
+class WriteLog:
+    """The line that last wrote to each tensor, or assigned one of its attributes. Mutable."""
+
+    def __init__(self) -> None:
+        self.lines: dict[Hashable, Line] = {}
+
+    def note(self, function: Function, targets: Iterable[Tensor]) -> None:
+        """Note the running call."""
+        if len(self.lines) > MAX_WRITES:
+            self.lines.clear()
+        line = find_line()
+        is_assignment = function.name in ("data", "grad", "requires_grad")
+        for target in targets:
+            self.lines[(function.name, id(target)) if is_assignment else get_storage(target)] = line
+
+    def find(self, tensor: Tensor | None) -> Line | None:
+        """Return the line that changed a tensor's values, if it is known."""
+        return self.lines.get(("data", id(tensor))) or (None if tensor is None else self.lines.get(get_storage(tensor)))
+
+
+class HeldState:
+    """Copies of the model's and the optimizer's state, as the last update left it. Mutable."""
+
+    def __init__(self, model: nn.Module, optimizer: torch.optim.Optimizer, log: WriteLog) -> None:
+        self.model = model
+        self.optimizer = optimizer
+        self.log = log
+        self.parameters: dict[str, Tensor] = {MODEL + name: one for name, one in model.named_parameters()}
+        mirrors = list_mirrors(model, optimizer)
+        self.arrays = {name: as_array(tensor).copy("K") for name, tensor in mirrors.items()}
+        self.counters = self._read_counters(mirrors)
+        self._moved: dict[str, np.ndarray] = {}
+        """The buffers as this update's passes have left them."""
+
+    def find_fault(self, name: str, tensor: Tensor | None) -> Fault | None:
+        """Return the fault if one tensor is not as it was left."""
+        if is_same(None if tensor is None else as_array(tensor), self._moved.get(name, self.arrays.get(name))):
+            return None
+        cause = EDITED_WEIGHT if name in self.parameters else EDITED_BUFFER if name.startswith(MODEL) else EDITED_STATE
+        return Fault(cause.format(name.partition(".")[2]), self.log.find(tensor))
+
+    def find_logged_fault(self) -> Fault | None:
+        """Return the fault if a logged write has changed a weight."""
+        written = ((name, tensor) for name, tensor in self.parameters.items() if self.log.find(tensor))
+        return next(filter(None, (self.find_fault(name, tensor) for name, tensor in written)), None)
+
+    def validate(self) -> None:
+        """Raise `Fault` if anything is not as it was left."""
+        mirrors = list_mirrors(self.model, self.optimizer)
+        for name, parameter in self.parameters.items():
+            if mirrors.get(name) is not parameter:
+                raise Fault(f"the loop has replaced or removed the weight {name.removeprefix(MODEL)} of the model")
+        for name in self.arrays | mirrors:
+            if fault := self.find_fault(name, mirrors.get(name)):
+                raise fault
+        counters = self._read_counters(mirrors)
+        for name, key in () if counters == self.counters else self.counters | counters:
+            if counters.get((name, key)) != self.counters.get((name, key)):
+                value = self.optimizer.state.get(self.parameters[name], {}).get(key)
+                line = self.log.find(value) if isinstance(value, Tensor) else None
+                raise Fault(EDITED_STATE.format(f"{name.removeprefix(MODEL)} ({key})"), line)
+
+    def note_moved(self, buffers: Mapping[str, Tensor]) -> None:
+        """Note the values that a pass has given to buffers."""
+        self._moved |= {name: as_array(tensor).copy() for name, tensor in buffers.items()}
+
+    def overwrite(self, mirrors: Mapping[str, Tensor], names: Iterable[str], exact: Mapping[str, np.ndarray]) -> None:
+        """End an update: give the tensors of these ``names``, and their copies, the exact values."""
+        for name in names:
+            array = as_array(mirrors[name])
+            np.copyto(array, exact[name], casting="unsafe")
+            if name in self.arrays:
+                np.copyto(self.arrays[name], array)
+            else:
+                self.arrays[name] = array.copy("K")
+        self.counters = self._read_counters(mirrors)
+        self._moved = {}
+
+    def _read_counters(self, mirrors: Mapping[str, Tensor]) -> Counters:
+        mirrored = set(map(id, mirrors.values()))
+        return {
+            (name, key): value.tolist() if isinstance(value, Tensor) else value
+            for name, parameter in self.parameters.items()
+            for key, value in self.optimizer.state.get(parameter, {}).items()
+            if id(value) not in mirrored
+        }
+
+
+class HeldGradients:
+    """Copies of the gradients, as the last backward pass or clipping left them. Mutable."""
+
+    def __init__(self, trained: Mapping[str, Tensor], log: WriteLog) -> None:
+        self.trained = trained
+        self.log = log
+        self.hook_fault: Fault | None = None
+        self._arrays: dict[str, np.ndarray] = {}
+
+    def keep(self) -> None:
+        """Copy the gradients."""
+        earlier, self._arrays = self._arrays, {}
+        for name, parameter in self.trained.items():
+            self.log.lines.pop(("grad", id(parameter)), None)
+            if (gradient := _read_gradient(parameter)) is not None:
+                self.log.lines.pop(get_storage(parameter.grad), None)
+                self._arrays[name] = earlier[name] if name in earlier else np.empty_like(gradient)
+                np.copyto(self._arrays[name], gradient)
+
+    def find_fault(self) -> Fault | None:
+        """Return the fault if a gradient differs from its copy."""
+        for name, parameter in self.trained.items():
+            if not is_same(_read_gradient(parameter), self._arrays.get(name)):
+                line = self.log.lines.get(("grad", id(parameter))) or self.log.find(parameter.grad)
+                return Fault(EDITED_GRADIENT.format(name.removeprefix(MODEL)), line)
+        return None
+
+    def are_zero(self) -> bool:
+        """Return whether every gradient is None or 0."""
+        gradients = map(_read_gradient, self.trained.values())
+        return not any(gradient is not None and gradient.any() for gradient in gradients)
+
+    def compute_norm(self) -> float:
+        """Return the 2-norm of all copies together."""
+        return float(sum(float(np.vdot(array, array)) for array in self._arrays.values()) ** 0.5)
+
+    @contextmanager
+    def watching_hooks(self) -> Iterator[None]:
+        """Set `hook_fault` if a parameter's hook changes its gradient in this block."""
+        with ExitStack() as stack:
+            for name, parameter in self.trained.items():
+                for hooks in filter(None, (parameter._backward_hooks, parameter._post_accumulate_grad_hooks)):
+                    stack.callback(_restore_hooks, hooks, dict(hooks))
+                    hooks.update({key: self.watch(hook, name.removeprefix(MODEL)) for key, hook in hooks.items()})
+            yield
+
+    def watch(self, hook: Callable[[Tensor], Any], subject: str) -> Callable[[Tensor], Any]:
+        """Wrap a hook that is given a gradient, or the parameter that has it, so that it sets `hook_fault`."""
+
+        def watched(given: Tensor) -> Any:
+            def read(tensor: Tensor | None) -> np.ndarray | None:
+                if isinstance(tensor, nn.Parameter):
+                    return _read_gradient(tensor)
+                return None if tensor is None else as_array(tensor.to_dense())
+
+            before = read(given)
+            before = None if before is None else before.copy()
+            result = hook(given)
+            if not is_same(before, read(given if result is None else result)):
+                code = getattr(hook, "__code__", None)
+                self.hook_fault = Fault(HOOK.format(subject), code and Line(code.co_filename, code.co_firstlineno))
+            return result
+
+        return watched
+
+
+def _read_gradient(parameter: Tensor) -> np.ndarray | None:
+    gradient = parameter.grad
+    return None if gradient is None else as_array(gradient.to_dense() if gradient.is_sparse else gradient)
+
+
+def _restore_hooks(hooks: dict[Any, Any], originals: Mapping[Any, Any]) -> None:
+    hooks.update({key: hook for key, hook in originals.items() if key in hooks})  # a hook may have removed itself

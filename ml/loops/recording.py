@@ -1,0 +1,313 @@
+"""The block of `solvent.record`: it connects a loop's events to the tape and the updates, and ends in a folder."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from solvent.ml.capture.host.user_code import find_users_error
+from solvent.ml.live.interface import LiveSetup, open_training
+from solvent.ml.live.mirrors import MODEL, find_different, list_mirrors
+from solvent.ml.loops.edits import WriteLog, as_array, get_storage, is_same
+from solvent.ml.loops.errors import Fault, Line, LoopRefused, find_line
+from solvent.ml.loops.functions import AVERAGING, Function, describe, list_tensors
+from solvent.ml.loops.masks import Masks
+from solvent.ml.loops.patches import Original, Watch, watching
+from solvent.ml.loops.tape import Tape
+from solvent.ml.loops.updates import Updates
+from solvent.ml.turns import taking_turn
+from solvent.runtime.errors import SolventError
+from solvent.text.terminal import print_line
+
+NO_AUTOCAST = "Autocast is switched off within solvent.record, since the certified training computes in float32."
+AVERAGES = (
+    "{} computes with the model's weights outside the model. If that is an average, such as an EMA or a target "
+    "network, it is not certified: the folder has the model's own weights."
+)
+LEFT_OVER = "No update followed the last backward passes, so the model's buffers are set back to those before them."
+ENDS_EARLIER = "The model has the weights of update {:,} of {:,}, so the certificate ends there."
+NEVER_STEPPED = "the block ended without an update: it must contain backward() and this optimizer's step()"
+FAILED_STEP = "an optimizer.step() was interrupted, and may have changed some weights"
+OTHER_WEIGHTS = "when the block ended, {} had values that no update gave it. Change the model after the block"
+
+
+class Recording:
+    """Watches one loop. Mutable."""
+
+    def __init__(self, setup: LiveSetup) -> None:
+        self.setup = setup
+        self.model, self.optimizer = setup.model, setup.optimizer
+        with taking_turn():
+            self.training = open_training(setup)
+        self.updates: Updates | None = None
+        """None until the first forward pass, since the loop may load a checkpoint within the block."""
+        self._first_buffers = {name: as_array(buffer).copy() for name, buffer in self.model.named_buffers()}
+        self._modules = set(map(id, self.model.modules()))
+        self._weights = {get_storage(parameter) for parameter in self.model.parameters() if parameter.requires_grad}
+        self._log = WriteLog()
+        self._tape = Tape(list_mirrors(self.model), self)
+        self._watch = Watch(self)
+        self._refusal: LoopRefused | None = None
+        self._last: int | None = None
+        """The update whose weights the model had when the block ended."""
+        self._averaging: Line | None = None
+        self._has_noted_autocast = False
+        self._is_stepping = False
+        self._was_watching = False
+        """Whether the watch was paused for the optimizer's step, which another thread may call."""
+        self._step_hooks: tuple[int, int] = (0, 0)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Watch the loop in this block, and then write the folder. Raises `LoopRefused`."""
+        try:
+            try:
+                with ExitStack() as stack:
+                    stack.callback(torch.set_autocast_enabled, "cpu", torch.is_autocast_enabled("cpu"))
+                    before = stack.enter_context(self.optimizer.register_step_pre_hook(self._before_step))
+                    after = stack.enter_context(self.optimizer.register_step_post_hook(self._after_step))
+                    stack.enter_context(self.optimizer.register_state_dict_pre_hook(self._before_state_dict))
+                    self._step_hooks = before.id, after.id
+                    stack.enter_context(watching(self._watch))
+                    yield
+            except SystemExit as error:
+                if error.code:
+                    self._rescue()
+                else:
+                    self._finish()
+                raise
+            except (Exception, KeyboardInterrupt):
+                self._rescue()
+                raise
+            self._finish()
+        finally:
+            self._tape.clear()
+            if self.updates is not None:
+                self.updates.streams.release()
+            self.training.close()
+
+    # -- The loop's events ------------------------------------------------------------------------------------------
+
+    def on_module(self, call: Original, module: nn.Module, /, *args: Any, **kwargs: Any) -> Any:
+        """Run a module. The calls within the model are all taped, unless it runs without gradients."""
+        tape = self._tape
+        if tape.depth or id(module) not in self._modules:
+            return call(module, *args, **kwargs)
+        self._end_autocast()
+        if not torch.is_grad_enabled():
+            # In training mode, the log must have the line at which batch norm changes its statistics.
+            run = call if module.training else partial(self._watch.run_unseen, call)
+            return run(module, *args, **kwargs)
+        tape.depth = 1
+        try:
+            return call(module, *args, **kwargs)
+        finally:
+            tape.depth = 0
+
+    def on_function(self, function: Function, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        """Run one of PyTorch's functions."""
+        if function.name == "backward":
+            return self._on_backward(function, args, kwargs)
+        if function.name == "register_hook":
+            tensor, hook = args
+            if self.updates is not None and self._tape.is_trained(tensor) and not tensor.is_leaf:
+                hook = self.updates.gradients.watch(hook, "an intermediate result")
+            return function.original(tensor, hook)
+        self._end_autocast()
+        targets = function.list_targets(args, kwargs)
+        if self._tape.wants(function, args, kwargs, targets):
+            return self._tape.run(function, args, kwargs, targets)
+        if targets:
+            self._log.note(function, targets)
+        if self._averaging is None and function.name in AVERAGING:
+            operands = list_tensors(args[1:] if targets else args)
+            if not self._weights.isdisjoint(map(get_storage, operands)):
+                self._averaging = find_line()
+        return self._tape.skip(function, args, kwargs, targets)
+
+    def on_clipping(self, clip: Original, parameters: Any, max_norm: float, total_norm: Tensor, *args: Any) -> None:
+        """Clip gradients by a norm."""
+        listed = [parameters] if isinstance(parameters, Tensor) else list(parameters)
+        run = partial(clip, listed, max_norm, total_norm, *args)
+        if self.updates is None:
+            run()
+            return
+        with self._refusing():
+            self.updates.run_clipping(run, listed, float(max_norm), float(total_norm))
+
+    def on_state_dict(self, owner: object) -> None:
+        """Save the exact state if the loop may be writing a checkpoint, which needs the optimizer's state if any."""
+        is_checkpoint = owner is self.optimizer or (owner is self.model and not any(self.optimizer.state.values()))
+        if is_checkpoint and self.updates is not None and self._refusal is None and not self._is_stepping:
+            self.training.save()
+
+    def before_first_use(self, name: str, tensor: Tensor) -> Fault | None:
+        """Return the fault if a pass reads one of the model's tensors that the loop has changed."""
+        held = self._begin().held
+        is_suspect = name not in held.parameters or (self._log.lines and self._log.find(tensor))
+        return held.find_fault(name, tensor) if is_suspect else None
+
+    def begin_masks(self) -> Masks:
+        """Return the random numbers of the pass that has begun."""
+        return self._begin().begin_masks()
+
+    def _on_backward(self, function: Function, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        backward = partial(function.original, *args, **kwargs)
+        outputs = list_tensors(args[0])
+        if not any(map(self._tape.is_trained, outputs)):  # the loss of another model
+            return backward()
+        given = kwargs.get("gradient", kwargs.get("grad_tensors"))
+        weights = given if isinstance(given, tuple | list) else [given] * len(outputs)
+        losses = []
+        with torch.enable_grad():
+            for output, weight in zip(outputs, weights, strict=True):
+                loss = output
+                if weight is not None:
+                    product = self._tape.run(describe(torch.mul), (output, weight.detach()), {}, [])
+                    loss = self._tape.run(describe(torch.sum), (product,), {}, [])
+                losses.append(loss)
+        # The loop's own hooks must run before and after both of these.
+        self.optimizer._optimizer_step_pre_hooks.move_to_end(self._step_hooks[0])
+        self.optimizer._optimizer_step_post_hooks.move_to_end(self._step_hooks[1], last=False)
+        with self._refusing():
+            self._begin().run_backward(self._tape, losses, backward)
+        return None
+
+    def _before_step(self, optimizer: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        closure: Callable[[], Any] | None = args[1] if len(args) > 1 else kwargs.get("closure")
+        with torch.enable_grad():
+            loss = None if closure is None else closure()
+        self._watch.run_unseen(self._begin_step)
+        self._was_watching = self._is_stepping and self._watch.stop()
+        return None if closure is None else ((optimizer, lambda: loss), {})
+
+    def _begin_step(self) -> None:
+        with self._refusing(), taking_turn():
+            if self._is_stepping:
+                raise Fault(FAILED_STEP)
+            self._is_stepping = True  # and stays so if the loop catches an interrupt
+            self._is_stepping = self._begin().begin_step()
+
+    def _after_step(self, *_: Any) -> None:
+        if not self._is_stepping:
+            return
+        try:
+            with self._refusing():
+                self._begin().end_step()
+            self._is_stepping = False
+        finally:
+            self._tape.clear()
+            self._log.lines.clear()
+            if self._was_watching:
+                self._watch.start()
+
+    def _before_state_dict(self, optimizer: object) -> None:
+        self._watch.run_unseen(self.on_state_dict, optimizer)
+
+    def _end_autocast(self) -> None:
+        """Switch autocast off until its block ends."""
+        if torch.is_autocast_enabled("cpu"):
+            torch.set_autocast_enabled("cpu", False)
+            if not self._has_noted_autocast:
+                self._has_noted_autocast = True
+                print_line(NO_AUTOCAST)
+
+    # -- Beginning and end ------------------------------------------------------------------------------------------
+
+    def _begin(self) -> Updates:
+        """Return the updates. The first call starts the training from the present state, or resumes one that has it."""
+        if self.updates is None:
+            with taking_turn():
+                buffers = self.model.named_buffers()
+                if not all(is_same(as_array(one), self._first_buffers.get(name)) for name, one in buffers):
+                    self.training.close()
+                    self.training = open_training(self.setup)
+                self._first_buffers = {}
+                self.training.resume()
+            self._log.lines.clear()
+            self.updates = Updates(self.training, self._log)
+        return self.updates
+
+    def _finish(self) -> None:
+        """Certify the update whose weights the model has."""
+        with self._refusing(is_over=True), taking_turn():
+            updates = self._begin()
+            if not updates.count:
+                raise updates.held.find_logged_fault() or Fault(NEVER_STEPPED)
+            last = self._find_last_update(updates)
+            if last < updates.count:
+                print_line(ENDS_EARLIER.format(last, updates.count))
+            elif not self._is_stepping:
+                self.training.save()  # a later block may continue
+            self._last = last
+            self.training.finish(last, self.training.setup.certify)
+        if self._averaging is not None:
+            print_line(AVERAGES.format(self._averaging))
+
+    def _find_last_update(self, updates: Updates) -> int:
+        own = list_mirrors(self.model)
+        if self._is_stepping:  # the exact state may be ahead of the last comparison
+            last = self.training.find_update()
+            if last is None or last > updates.count:
+                raise Fault(FAILED_STEP)
+            return last
+        name = find_different(own, self.training.state())
+        if name is None:
+            return updates.count
+        if last := self.training.find_update():
+            return last
+        if updates.changed_buffers and not any(updates.held.find_fault(*entry) for entry in own.items()):
+            updates.held.overwrite(own, updates.changed_buffers, self.training.state())
+            print_line(LEFT_OVER)
+            return updates.count
+        kind = "weight" if name in updates.held.parameters else "buffer"
+        raise Fault(OTHER_WEIGHTS.format(f"the {kind} {name.removeprefix(MODEL)}"), self._log.find(own[name]))
+
+    @contextmanager
+    def _refusing(self, is_over: bool = False) -> Iterator[None]:
+        """Turn an error of Solvent's into the recording's refusal. A loop may catch that, so it is raised again."""
+        if self._refusal is not None:
+            raise self._refusal.with_traceback(None)
+        try:
+            yield
+        except LoopRefused:
+            raise
+        except SolventError as error:
+            line = (error.line if isinstance(error, Fault) else None) or find_line()
+            subject = "The model" if is_over else f"Update {(self.updates.count if self.updates else 0) + 1:,}"
+            message = f"{subject} cannot be certified: {line}: {str(error).removesuffix('.')}."
+            self._refusal = LoopRefused(message)  # in case the next line is interrupted
+            self._refusal = LoopRefused(f"{message} {self._certify_beside()}".rstrip())
+            raise self._refusal from find_users_error(error)
+
+    def _rescue(self) -> None:
+        """Keep the updates of a loop that has raised an error."""
+        if self._refusal is None and (outcome := self._certify_beside()):
+            print_line(f"The loop did not reach its end. {outcome}")
+
+    def _certify_beside(self) -> str:
+        """Certify the compared updates in a new folder. Returns a sentence on that; empty if there are none."""
+        done, folder = self._last or (self.updates.count if self.updates else 0), self.training.setup.certify
+        if not done or folder is None:
+            return ""
+        sibling = _choose_sibling(folder, done)
+        try:
+            with taking_turn():
+                self.training.finish(done, sibling)
+        except (SolventError, OSError) as error:
+            return f"The training up to update {done:,} could not be certified in {sibling} either: {error}"
+        return f"The training up to update {done:,} is certified in {sibling}, and {folder} was not written."
+
+
+def _choose_sibling(folder: Path, updates: int) -> Path:
+    """Return a new folder beside ``folder`` for a training that ended early."""
+    name = f"{folder.name}-until-update-{updates}"
+    siblings = (folder.with_name(name if attempt == 1 else f"{name}-{attempt}") for attempt in count(1))
+    return next(sibling for sibling in siblings if not sibling.exists())
