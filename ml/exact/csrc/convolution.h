@@ -353,7 +353,7 @@ static void gather_windows(const void *context, int part, int parts, float *scra
         const float *from = c->image + (windows->first * c->channels + plane) * c->height * c->width;
         float *to = windows->rows + plane * c->kernel_height * c->kernel_width;
         for (int64_t i = 0; i < c->kernel_height; i++)
-            copy_taps(c, from, -c->v.padding, -c->h.padding, i, 0, c->kernel_width, to + i * c->kernel_width, 1);
+            copy_taps(c, from, -c->v.padding, -c->h.padding, i, 0, c->kernel_width, to + i * c->kernel_width);
     }
 }
 

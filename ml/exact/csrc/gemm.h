@@ -191,7 +191,7 @@ INLINE void copy_floats(float *to, const float *from, const int64_t n) {
         for (int64_t i = 0; i < n; i += LANES) store(to + i, load(from + i));
 }
 
-/* Copy at most a tile's row. The branches are the same for row after row. */
+/* Copy a short row. The branches are the same for row after row. */
 INLINE void copy_few(float *to, const float *from, int64_t n) {
     for (; n >= 8; n -= 8, to += 8, from += 8) memcpy(to, from, 8 * sizeof(float));
     if (n & 4) memcpy(to, from, 4 * sizeof(float)), to += 4, from += 4;

@@ -52,28 +52,45 @@ INLINE struct taps find_taps(int64_t stride, int64_t input_dilation, int64_t lef
 
 /* Copy taps [tap, tap + n) of row i of the window at (top, left). */
 INLINE void copy_taps(const struct convolution *c, const float *plane, int64_t top, int64_t left, int64_t i,
-                      int64_t tap, int64_t n, float *to, const int64_t panel_stride) {
+                      int64_t tap, int64_t n, float *to) {
     struct taps t = find_taps(c->h.dilation, c->h.input_dilation, left + tap * c->h.dilation, n, c->width);
     int64_t y = pixel_at(top + i * c->v.dilation, c->v.input_dilation, c->height);
     const float *from = plane + y * c->width + t.x;
     if (y < 0) t.count = 0;
-    for (int64_t j = 0; j < n && t.count < n; j++) to[j * panel_stride] = 0.0f;
-    to += t.low * panel_stride;
-    for (int64_t j = 0; j < t.count; j++) to[j * t.step * panel_stride] = from[j * t.skip];
+    if (t.count < n) memset(to, 0, (size_t)n * sizeof(float));
+    if (t.count > 0 && t.step == 1 && t.skip == 1) copy_few(to + t.low, from, t.count);
+    else
+        for (int64_t j = 0; j < t.count; j++) to[t.low + j * t.step] = from[j * t.skip];
 }
 
-/* Pack column by column, for kernels that are wider than the output, as in weight gradients. */
+/* Copy terms [start, start + depth) of each window of some runs into [column][KC], one row of the kernel at a time. */
+INLINE void copy_long_windows(const struct convolution *c, const struct run *runs, int run_count, int64_t start,
+                              int64_t depth, float *columns) {
+    for (int64_t k = start, n; k < start + depth; k += n) {
+        int64_t row = k / c->kernel_width, tap = k % c->kernel_width;
+        int64_t plane = row / c->kernel_height * c->height * c->width, i = row % c->kernel_height;
+        n = min_i64(c->kernel_width - tap, start + depth - k);
+        for (int r = 0; r < run_count; r++)
+            for (int64_t j = 0; j < runs[r].count; j++)
+                copy_taps(c, runs[r].plane + plane, runs[r].top, runs[r].left + j * c->h.stride, i, tap, n,
+                          columns + (runs[r].at + j) * KC + k - start);
+    }
+}
+
+/* Pack windows that are wider than the output, as in weight gradients: copy them, and then transpose vectors. */
 static void pack_long_windows(const struct convolution *c, const struct run *runs, int run_count, int64_t start,
                               int64_t depth, float *panel) {
-    for (int r = 0; r < run_count; r++)
-        for (int64_t j = 0; j < runs[r].count; j++)
-            for (int64_t k = start, n; k < start + depth; k += n) {
-                int64_t row = k / c->kernel_width, tap = k % c->kernel_width, channel = row / c->kernel_height;
-                n = c->kernel_width - tap < start + depth - k ? c->kernel_width - tap : start + depth - k;
-                copy_taps(c, runs[r].plane + channel * c->height * c->width, runs[r].top,
-                          runs[r].left + j * c->h.stride, row % c->kernel_height, tap, n,
-                          panel + (k - start) * NR + runs[r].at + j, NR);
-            }
+    float columns[NR * KC] __attribute__((aligned(64)));
+    if (c->h.dilation == 1 && c->h.input_dilation == 1 && c->v.input_dilation == 1) {
+        struct convolution dense = *c; /* with these constants, copy_taps divides nothing */
+        dense.h.dilation = dense.h.input_dilation = dense.v.input_dilation = 1;
+        copy_long_windows(&dense, runs, run_count, start, depth, columns);
+    } else {
+        copy_long_windows(c, runs, run_count, start, depth, columns);
+    }
+    int64_t count = runs[run_count - 1].at + runs[run_count - 1].count;
+    struct stored_matrix windows = {(const char *)columns, count, depth, KC * F32_BYTES, F32_BYTES};
+    pack_stored(F32_BYTES, (struct panels){panel, NR}, windows);
 }
 
 /* Rows [start, start + depth) of the matrix of one group, for columns [first, first + count), at most NR. */

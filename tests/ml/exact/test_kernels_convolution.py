@@ -176,6 +176,21 @@ def test_generated_convolutions_give_the_defined_bits_on_any_number_of_threads(s
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["0", "1"])
+@pytest.mark.parametrize("seed", range(24))
+def test_windows_that_are_wider_than_the_output_give_the_defined_bits(seed: int) -> None:
+    """Two groups of many outputs are packed, as the gradient of weights on large images is."""
+    random = np.random.default_rng(seed)
+    images, channels, height, width = random.integers((2, 2, 3, 5), (7, 5, 7, 41)).tolist()
+    stride, spread, apart = random.choice([1, 1, 2], (3, 2)).tolist() if seed % 2 else (ONCE, ONCE, ONCE)
+    sides = random.integers(1, 3, 4).tolist()
+    kernel = [(size - 1) * gap // step + 1 for size, gap, step in zip((height, width), spread, apart, strict=True)]
+    image = draw_image((images, 2 * channels, height, width), seed)
+    weight = floats((2 * 21, channels, *kernel), seed, False)
+    assert_same_as_numpy("conv2d", (*stride, *sides, *spread, *apart, 2), [image, weight])
+
+
+@pytest.mark.extended
 @settings(max_examples=25, deadline=None)
 @given(data=st.data(), seed=seeds, wild=st.booleans())
 def test_pools_match_the_interpreter(data: st.DataObject, seed: int, wild: bool) -> None:
