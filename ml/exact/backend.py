@@ -212,6 +212,9 @@ class Placement:
     shortcuts: list[Shortcut] = field(default_factory=list)
     inner: frozenset[int] = frozenset()
     """Buffers that are no result of the step and have no alias, so that the fast step need not fill them."""
+    row_updates: dict[int, int] = field(default_factory=dict)
+    """State input -> the buffer of its next value, which the fast step may leave in the input's place instead
+    (`solvent.ml.exact.row_updates`)."""
     is_for_gpu: bool = False
     """Whether its `shortcuts` and its size were chosen for a GPU. The shortcuts of any other are for the C kernels."""
 

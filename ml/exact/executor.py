@@ -45,6 +45,7 @@ from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.loss_loops import join_loss_loops
 from solvent.ml.exact.masks import leave_out_masked
 from solvent.ml.exact.placement import place_compactly, place_separately
+from solvent.ml.exact.row_updates import find_row_updates
 from solvent.ml.exact.scheduling import Piece, Stage, Unrolled, unroll
 from solvent.ml.exact.wide_loops import WideSchedule
 from solvent.runtime.errors import SolventError
@@ -261,11 +262,13 @@ class _Code:
         checked = self.checked
         if schedule is None:
             placement = place_compactly(checked, leave_out_masked(checked, self.instructions))
+            placement.row_updates = find_row_updates(checked, placement, None)
             return Unrolled(placement, list(checked.values), ())
         if isinstance(schedule, WideSchedule):
             return unroll_for_gpu(checked, schedule, self.instructions)
         unrolled = unroll(checked, schedule, self.instructions)
         join_loss_loops(checked, schedule, unrolled)
+        unrolled.placement.row_updates = find_row_updates(checked, unrolled.placement, schedule)
         return unrolled
 
 

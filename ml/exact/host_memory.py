@@ -24,6 +24,8 @@ class HostBlock:
         """The bytes of each read-only input, by its offset."""
         self.user: Placement | None = None
         """The placement whose constants are in the block."""
+        self.settled: dict[int, str] = {}
+        """The offset of each tensor that a kernel of `solvent.ml.exact.row_updates` wrote last, and that kernel."""
 
 
 class HostMemory(ABC):
@@ -65,6 +67,7 @@ class HostMemory(ABC):
     def write(self, value: int, array: Array) -> None:
         self.take_over()
         offset = self._placement.offset[value]
+        self._shared.settled.pop(offset, None)
         if offset < self._placement.read_only:
             is_lent = not array.flags.writeable and array.flags.c_contiguous and array.flags.aligned
             if is_lent or offset not in self._outside or not self._outside[offset].flags.writeable:
@@ -92,4 +95,5 @@ class HostMemory(ABC):
         return self.place(value)[start:stop]
 
     def write_bytes(self, value: int, start: int, data: bytes) -> None:
+        self._shared.settled.pop(self._placement.offset[value], None)
         self.place(value)[start : start + len(data)] = np.frombuffer(data, np.uint8)

@@ -127,7 +127,12 @@ def _select(op: str, node: Application) -> Instruction:
 def _matmul(op: str, node: Application) -> Instruction:
     rows, columns = node.outputs[0].shape
     inner = node.inputs[0].shape[0 if node.attributes[0] else 1]
-    return _make(op, node, (rows, columns, inner), rows * columns * inner / 50, scalars=node.attributes)
+    return _make(op, node, (rows, columns, inner), _estimate_matmul(rows, columns, inner), scalars=node.attributes)
+
+
+def _estimate_matmul(rows: int, columns: int, inner: int) -> float:
+    """Return nanoseconds. With fewer than 8 rows, reading B takes the time."""
+    return max(rows, 8) * columns * inner / 50
 
 
 def _quantize_int8(op: str, node: Application) -> Instruction:
@@ -201,7 +206,7 @@ def _map(op: str, node: Application) -> Instruction:
 def _batch_matmul(op: str, node: Application) -> Instruction:
     first, second, rows, columns, inner = sizes = node.attributes[:5]
     views = node.attributes[5:10], node.attributes[10:15]
-    work = first * second * rows * columns * inner / 50
+    work = first * second * _estimate_matmul(rows, columns, inner)
     offsets = tuple(view[0] for view in views)
     strides = tuple(view[1:] for view in views)
     return _make(op, node, sizes, work, scalars=node.attributes[15:], strides=strides, offsets=offsets)
@@ -364,7 +369,7 @@ KERNELS = (
     *ELEMENT_OPERATORS,
 )
 """The instructions that every backend has."""
-SHORTCUT_KERNELS = ("visible_keys", "attention", "guard_labels")
-"""Those of a `solvent.ml.exact.backend.Shortcut`, which only the C kernels have."""
+SHORTCUT_KERNELS = ("visible_keys", "attention", "guard_labels", "add_rows", "select_rows")
+"""Those of the fast step (`solvent.ml.exact.shortcuts`), which only the C kernels have."""
 NUMBERS = {name: number for number, name in enumerate((*KERNELS, *SHORTCUT_KERNELS))}
 """Each instruction's number in ``ml/exact/csrc/operators.h``."""

@@ -23,7 +23,7 @@ from typing import Any
 import numpy as np
 
 from solvent.machine.resources import MAX_THREADS
-from solvent.ml.exact import operator_header
+from solvent.ml.exact import operator_header, row_updates
 from solvent.ml.exact.backend import FpuModeError, Instruction, KernelsMissing, Placed, Placement
 from solvent.ml.exact.host_memory import HostBlock, HostMemory
 from solvent.ml.exact.kernel_build import REBUILD, fingerprint
@@ -176,6 +176,12 @@ class CpuMachine(HostMemory):
             for slot, (value, start) in enumerate(instruction.list_places()):
                 if placement.offset[value] < placement.read_only:
                     self._readers.setdefault(placement.offset[value], []).append((index, slot, start))
+        self._row_updates = {
+            index: (placement.offset[self.schedule[index].outputs[0]], self.schedule[index].op)
+            for index in self.fast_step
+            if self.schedule[index].op in row_updates.KERNELS
+        }
+        """What each such instruction of the fast step adds to `HostBlock.settled`."""
         self.take_over()
 
     def run_once(self) -> None:
@@ -188,5 +194,15 @@ class CpuMachine(HostMemory):
     def run(self, first: int, last: int, step: int) -> None:
         self.take_over()
         if range(first, last) == self._placement.step:
-            first, last = self.fast_step.start, self.fast_step.stop
+            self._run_fast_step(step)
+            return
+        if last > self._placement.setup:  # the setup writes no state
+            self._shared.settled = {}
         self.instructions.run(self.backend.pool, self.backend.name, first, last, step)
+
+    def _run_fast_step(self, step: int) -> None:
+        settled, self._shared.settled = self._shared.settled, {}
+        for index, (offset, kernel) in self._row_updates.items():
+            self.instructions.records[index].scalar[0] = int(settled.get(offset) == kernel)
+        self.instructions.run(self.backend.pool, self.backend.name, self.fast_step.start, self.fast_step.stop, step)
+        self._shared.settled = dict(self._row_updates.values())

@@ -29,7 +29,7 @@ DIGEST = "d4459535b0c02b655ef73a4256cb40c0"
 """blake2b-128 over the outputs of `CASES` in order; the same on every machine and instruction set."""
 INT8_DIGEST = "fe0fbd948de759884c54e7bd05740234"
 """The same over `INT8_CASES`."""
-CPU_DIGEST = "4e07b87aad5a8577d1c93e95458a149e"
+CPU_DIGEST = "3d12fa465ae1469c5c96e348b7fb3c59"
 """The same over `CPU_CASES`."""
 GPU_DIGEST = "96a65e0b0ba36f07acbc3a1874a23709"
 """The digest of `GPU_CASES`."""
@@ -204,14 +204,19 @@ def _overlapping(sizes: tuple[int, ...], a_strides: tuple[int, int], b_strides: 
 
 
 CPU_CASES = (
-    _overlapping((21, 77, 790), (97, 1), (1, 89), BF16),
+    _overlapping((37, 77, 790), (97, 1), (1, 89), BF16),
     _overlapping((53, 61, 70), (1, 97), (89, 1), BF16),
     _overlapping((67, 7, 270), (97, 1), (1, 89), TAMER),
     _overlapping((67, 9, 270), (97, 1), (1, 89), TAMER),
     _overlapping((9, 1030, 260), (1, 9), (31, 1), TAMER),
+    _overlapping((20, 77, 790), (97, 1), (1, 89), BF16),
+    _overlapping((4, 77, 790), (97, 1), (1, 89), TAMER),
     Instruction("take_rows", (900, 2, 10), (WILD, LABELS), (OUT,)),
+    Instruction("add_rows", (900, 10, 11), (TAME, LABELS), (OUT, OUT2)),
+    Instruction("select_rows", (3, 80, 40), (LABELS, WILD), (OUT,), strides=((0, 1, 0), (40, 0, 1))),
 )
-"""Cases for the kernels that only the C backend has: wide and thin matmuls, a B of bfloat16, and a table of pairs."""
+"""Cases for the kernels that only the C backend has: matmuls that are wide, thin or of few rows, a B of bfloat16, a
+table of pairs, and updates of rows."""
 
 GPU_CASES = (
     *(Instruction("log_softmax", (2, 2100), (x,), (OUT2, OUT3, OUT)) for x in (TAME, WILD)),

@@ -5,13 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 
 from solvent.ml.exact.backend import Instruction, Placement
+from solvent.ml.exact.row_updates import update_rows_in_place
 
 
 def append_fast_step(placement: Placement, threads: int = 1) -> tuple[list[Instruction], range]:
     """Return the schedule, followed by the fast step if that differs from the plain one, and the fast step's range."""
     fast = take_shortcuts(placement, threads)
     if not placement.is_for_gpu:
-        fast = _leave_out_widening(placement, fast)
+        fast = update_rows_in_place(_leave_out_widening(placement, fast), placement.row_updates)
     # A task reserves bookkeeping for each call and node, which has no room for a second copy of long plain loops.
     has_room = len(fast) <= len(placement.schedule) // 2 + len(placement.offset)
     may_be_traced_whole = len(placement.step) == 1
@@ -51,7 +52,9 @@ def _leave_out_widening(placement: Placement, step: list[Instruction]) -> list[I
 def _takes_bfloat16(instruction: Instruction) -> bool:
     """Return whether the second input may be bfloat16, which the third scalar then says."""
     if instruction.op == "batch_matmul":
-        return instruction.sizes[:2] == (1, 1)  # many small matrices are faster in float32
+        # Many small matrices are faster in float32. But single rows that share B become one matrix (``matmul.h``).
+        batch = zip(instruction.sizes[:2], instruction.strides[1][:2], strict=True)
+        return all(size == 1 or (stride == 0 and instruction.sizes[2] == 1) for size, stride in batch)
     return instruction.op in ("matmul", "guard_labels")
 
 

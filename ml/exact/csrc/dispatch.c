@@ -82,6 +82,7 @@ static int is_matmul(int op) {
 static int count_parts(int op, struct solvent_team team) {
     switch (op) {
         case OP_COL_SUM:
+        case OP_ADD_ROWS:
         case OP_SCATTER_ROWS: return team.threads;
         default: return team.parts;
     }

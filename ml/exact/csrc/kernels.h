@@ -9,6 +9,7 @@
 #include "wide_packing.h"
 #include "wide_gemm.h"
 #include "thin_gemm.h"
+#include "few_rows_gemm.h"
 #include "ignored_rows.h"
 #include "matmul.h"
 #include "int8.h"
@@ -24,6 +25,7 @@
 #include "adam.h"
 #include "map.h"
 #include "indexing.h"
+#include "row_updates.h"
 #include "normalization.h"
 #include "strips.h"
 #include "attention.h"
@@ -94,6 +96,8 @@ static void run(const struct solvent_instruction *in, uint32_t step, int part, i
         case OP_CONCAT: concat(in, part, parts); break;
         case OP_TAKE_ROWS: take_rows(in, part, parts); break;
         case OP_SCATTER_ROWS: scatter_rows(in, part, parts); break;
+        case OP_ADD_ROWS: add_rows(in, part, parts); break;
+        case OP_SELECT_ROWS: select_rows(in, part, parts); break;
         case OP_ROW_MAX: row_max(in, part, parts); break;
         case OP_SOFTMAX: softmax(in, part, parts); break;
         case OP_SOFTMAX_BACKWARD: softmax_backward(in, part, parts); break;

@@ -4,6 +4,7 @@ enum matmul_kernel {
     WIDE_KERNEL,    /* wide_gemm.h */
     THIN_A_KERNEL,  /* thin_gemm.h, with A as the thin operand */
     THIN_B_KERNEL,
+    FEW_ROWS_KERNEL, /* few_rows_gemm.h */
 };
 
 /* The limits below are measured. gemm.h is faster with a Q that fits the L2 cache. */
@@ -24,7 +25,18 @@ INLINE int suits_wide(const struct matmul *m) {
     return rows >= 512 ? columns >= 128 : columns >= 256 && m->inner >= 64;
 }
 
+INLINE int suits_few_rows(const struct matmul *m) {
+    int64_t rows = m->a.count;
+#if !defined(SOLVENT_FUSED)
+    if (rows % LANES != 0) return 0; /* each idle lane would cost a scalar FMA */
+#endif
+    int hides_stores = m->inner >= 64 && m->inner >= 8 * rows; /* the output is stored one float at a time */
+    int fits = rows <= MAX_FEW_ROWS && m->inner <= MAX_FEW_TERMS && m->b.count >= FEW_COLUMNS;
+    return m->b.k_stride == 1 && m->a.triangle == DENSE && hides_stores && fits;
+}
+
 static enum matmul_kernel choose_kernel(const struct matmul *m) {
+    if (suits_few_rows(m)) return FEW_ROWS_KERNEL;
     if (m->b_bf16 != NULL) return WIDE_KERNEL;
     if (m->a.triangle != DENSE) return GENERAL_KERNEL;
     if (m->a.repeated_rows == 0 && suits_thin(m->a, m->b, m->inner)) return THIN_A_KERNEL;
@@ -36,6 +48,7 @@ static void multiply(const struct matmul *m, struct solvent_team team) {
     switch (choose_kernel(m)) {
         case GENERAL_KERNEL: general_gemm(m, team); break;
         case WIDE_KERNEL: wide_gemm(m, team); break;
+        case FEW_ROWS_KERNEL: few_rows_gemm(m, team); break;
         case THIN_A_KERNEL: {
             struct thin_matmul thin = {m->a, m->b, m->inner, m->out, m->out_stride, 1};
             solvent_team_run(team, thin_gemm_part, &thin, team.threads);
@@ -100,8 +113,30 @@ static void multiply_matrices(const void *instruction, int part, int parts, floa
     }
 }
 
+/* If the matrices along a batch axis share B, and their rows of A are evenly spaced, make them one matrix. */
+static void fold_into_rows(struct solvent_instruction *in, int axis) {
+    int64_t *a_stride = in->stride[0], rows = in->size[2];
+    int is_even = rows == 1 || a_stride[axis] == rows * a_stride[2];
+    if (in->size[axis] == 1 || in->stride[1][axis] != 0 || !is_even) return;
+    if (rows == 1) a_stride[2] = a_stride[axis];
+    in->size[2] *= in->size[axis];
+    in->size[axis] = 1;
+}
+
+/* Return the same batch_matmul with fewer matrices, so that a shared B is read once. Larger matrices gain little, and
+ * would lose their triangles. */
+static struct solvent_instruction fold_batch(struct solvent_instruction in) {
+    if (in.size[2] > MAX_FEW_ROWS || in.scalar[1]) return in;
+    if (in.size[1] == 1 || in.size[2] == 1) in.scalar[0] = 0; /* both layouts of the output are the same */
+    if (in.scalar[0]) return in;
+    fold_into_rows(&in, 1);
+    if (in.size[1] == 1) fold_into_rows(&in, 0);
+    return in;
+}
+
 /* Threads take whole matrices. If there are too few, they share each. */
-static void batch_matmul(const struct solvent_instruction *in, struct solvent_team team) {
+static void batch_matmul(const struct solvent_instruction *batch, struct solvent_team team) {
+    const struct solvent_instruction folded = fold_batch(*batch), *in = &folded;
     int64_t count = in->size[0] * in->size[1];
     if (count >= team.threads || prefers_whole_items(team, count, in->work)) {
         run_units(team, multiply_matrices, in, count);

@@ -64,6 +64,8 @@ enum solvent_op {
     OP_VISIBLE_KEYS,
     OP_ATTENTION,
     OP_GUARD_LABELS,
+    OP_ADD_ROWS,
+    OP_SELECT_ROWS,
 };
 
 /* Operators whose kernel is their function in elements.h. */

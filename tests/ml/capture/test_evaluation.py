@@ -15,14 +15,17 @@ from torch.utils.data import DataLoader, TensorDataset, WeightedRandomSampler
 
 from solvent.formats.evaluation_format import COLUMNS, KEEP, TABLE_PREFIX, TRACE
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
-from solvent.ml.capture.evaluation.config import CannotEvaluate, describe_evaluation
+from solvent.ml.capture.evaluation.config import CannotEvaluate, as_evaluated, describe_evaluation
+from solvent.ml.capture.evaluation.programs import build_step
 from solvent.ml.capture.evaluation.reference import compare_rows, find_impossible
 from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.shortcuts import append_fast_step
 from solvent.ml.training.datasets.data import DataMalformed
 from solvent.ml.training.job import standalone_job
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.vm.check import check_program
 from tests.support.evaluations import evaluate_locally
 
 pytestmark = pytest.mark.extended
@@ -278,3 +281,17 @@ def test_the_trace_does_not_follow_from_the_results(build: Callable[[], Any], sc
         tables.add(b"".join(state[TABLE_PREFIX + name].tobytes() for name in COLUMNS[scorer]))
         traces.add(float(state[TRACE]))
     assert (len(tables), len(traces)) == (1, 2)
+
+
+@pytest.mark.parametrize("is_regression", [False, True])
+def test_the_work_of_a_step_does_not_grow_with_the_rows(is_regression: bool) -> None:
+    features, labels = make_rows()
+    config = describe_evaluation(nn.Linear(6, 3), (features, torch.randn(ROWS, 3) if is_regression else labels))
+
+    def estimate_work(rows: int) -> int:
+        with as_evaluated(config.model):
+            checked = check_program(build_step(config, rows, 16))
+        instructions, step = append_fast_step(Executor(checked).compute_placement())
+        return sum(instructions[index].work for index in step)
+
+    assert estimate_work(100_000) == estimate_work(1000)

@@ -79,13 +79,16 @@ SHAPES = {
     "wide, transposed A": Shape(259, 130, 65, a_transposed=1),
     "few terms": Shape(517, 130, 8),
     "few columns": Shape(70, 8, 790, b_transposed=1),
-    "bfloat16, several chunks": Shape(9, 310, 790, b_transposed=1, b_is_bf16=1),
+    "bfloat16, several chunks": Shape(33, 110, 790, b_transposed=1, b_is_bf16=1),
     "bfloat16, shared panels": Shape(45, 53, 790, b_is_bf16=1),
     "bfloat16, one element": Shape(1, 1, 1, b_is_bf16=1),
     "general, shared P": Shape(43, 331, 270),
     "general, shared Q": Shape(101, 45, 270, a_transposed=1),
     "thin A": Shape(8, 1061, 270, a_transposed=1),
     "thin B": Shape(499, 9, 530, a_transposed=1),
+    "one row": Shape(1, 101, 270, b_transposed=1),
+    "few rows, bfloat16": Shape(8, 53, 523, b_transposed=1, b_is_bf16=1),
+    "few rows, several panels": Shape(28, 51, 257, b_transposed=1),
 }
 LARGE_SHAPES = {
     "general, P is shared in several passes": Shape(61, 99, 3400, a_transposed=1),
@@ -93,7 +96,7 @@ LARGE_SHAPES = {
     "general, a shared Q of several blocks": Shape(1070, 1061, 3, a_transposed=1),
     "general, too large for two threads to share": Shape(2060, 2051, 2, a_transposed=1),
     "several shared chunks": Shape(125, 250, 700, b_is_bf16=1),
-    "the shared panels are packed twice": Shape(29, 17, 24_100, b_transposed=1, b_is_bf16=1),
+    "the shared panels are packed twice": Shape(35, 17, 24_100, b_transposed=1, b_is_bf16=1),
     "transposed A in several passes": Shape(257, 129, 769, a_transposed=1, b_transposed=1),
 }
 
@@ -110,6 +113,43 @@ def test_each_kernel_gives_the_defined_bits(name: str, repeats: int) -> None:
 @pytest.mark.parametrize("name", LARGE_SHAPES)
 def test_matmuls_of_several_blocks_give_the_defined_bits(name: str) -> None:
     check_matmul(LARGE_SHAPES[name], 0, ALL_THREADS, repeats=2)
+
+
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["4", "17"])
+@pytest.mark.parametrize("rows", range(1, 34))
+def test_each_number_of_few_rows_gives_the_defined_bits(rows: int) -> None:
+    random = np.random.default_rng(rows)
+    for is_bf16, a_transposed in product((0, 1), repeat=2):
+        columns = int(random.choice([7, 8, 9, 49, random.integers(10, 110)]))
+        inner = int(random.choice([max(64, 8 * rows), 256, 257, random.integers(258, 600)]))
+        check_matmul(Shape(rows, columns, inner, a_transposed, 1, is_bf16), rows, [2, 3], int(random.choice([0, 0, 2])))
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+@pytest.mark.parametrize("inner", [32_768, 32_769])
+def test_few_rows_that_fill_the_scratch_give_the_defined_bits(inner: int) -> None:
+    check_matmul(Shape(32, 8, inner, b_transposed=1), 0, [2])
+
+
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["0", "1", "2", "3"])
+@pytest.mark.parametrize("seed", range(64))
+def test_batches_that_share_b_give_the_defined_bits(seed: int) -> None:
+    """Each batch axis may or may not allow folding, by B's stride or by A's."""
+    random = np.random.default_rng(seed)
+    first, second = (int(size) for size in random.choice([1, 2, 3, 4], 2))
+    rows, columns, inner = (1, 1, 2, 4)[seed % 4], 13, 130
+    a_second = rows * inner + int(random.choice([0, 0, 0, 5]))
+    a_strides = (second * a_second + int(random.choice([0, 0, 0, 3])), a_second, inner, 1)
+    b_batch = (int(stride) for stride in random.choice([0, 0, 0, 7], 2))
+    b_strides = (*b_batch, *[(1, inner + 1), (columns, 1)][seed // 4 % 2])
+    a = draw_operand(random, 80, inner, -(2**-100)).reshape(-1)
+    b = draw_operand(random, 2 * columns, inner, 2**-100).reshape(-1)
+    sizes, scalars = (first, second, rows, columns, inner), (seed // 8 % 2, 0)
+    plain = Instruction("batch_matmul", sizes, (0, 1), (2,), scalars, (a_strides, b_strides), MUCH_WORK, offsets=(1, 3))
+    assert_same_bits(plain, a, b, seed // 16 % 2, [3])
 
 
 LIMITS = (
