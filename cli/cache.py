@@ -19,6 +19,7 @@ from solvent.cli.output import fail, print_json, print_table, say
 from solvent.cli.paths import UserPath
 from solvent.cli.stored_files import Stored, find_work_dirs, list_stored, list_unused_downloads
 from solvent.cli.worker_folders import WORKERS, list_worker_folders, locking
+from solvent.ml.live.journal_folders import prune_journals
 from solvent.ml.local.saved_states import prune_states
 from solvent.ml.submitter.engine.cache_limit import prune_weights
 from solvent.ml.workers.resources.task_folders import (
@@ -102,7 +103,7 @@ def list_caches(work_dir: Path | None, as_json: bool) -> None:
 @WORK_DIR
 @JSON
 def prune(keep: int, workers: bool, work_dir: Path | None, as_json: bool) -> None:
-    """Delete the cached weights that no unfinished run needs, and the states from which local runs resume.
+    """Delete the cached weights that no unfinished run needs, and the files from which local runs resume.
 
     The frozen weights of a result are then downloaded from the node, for as long as it has them. Downloaded results
     are not deleted.
@@ -110,7 +111,7 @@ def prune(keep: int, workers: bool, work_dir: Path | None, as_json: bool) -> Non
     work_dirs = find_work_dirs(work_dir) if workers else []
     notes = []
     try:
-        freed = prune_weights(keep) + prune_states(keep)
+        freed = prune_weights(keep) + prune_journals(keep) + prune_states(keep)
         for worker_folder in (folder for found in work_dirs for folder in list_worker_folders(found)):
             with locking(worker_folder) as is_stopped:
                 freed += _prune_stopped(worker_folder) if is_stopped else _prune_running(worker_folder)

@@ -15,6 +15,7 @@ from solvent.machine.directories import cache_path, data_path
 from solvent.machine.sizes import measure_files, measure_size
 from solvent.ml import training
 from solvent.ml.backend.inputs.cache_holds import read_limit
+from solvent.ml.live.journal_folders import journals_folder
 from solvent.ml.local.saved_states import states_folder
 from solvent.ml.submitter.engine.cache_limit import list_weights
 from solvent.ml.workers.resources.limits import BLOBS
@@ -99,8 +100,9 @@ def _describe_weights() -> Stored:
 
 
 def _describe_states() -> Iterator[Stored]:
-    for states in _describe("submitter", "states", states_folder()):
-        yield replace(states, needed=0, limit=read_limit())
+    for kind, folder in (("states", states_folder()), ("recordings", journals_folder())):
+        for stored in _describe("submitter", kind, folder):
+            yield replace(stored, needed=0, limit=read_limit())
 
 
 def _describe_worker(folder: Path) -> Iterator[Stored]:

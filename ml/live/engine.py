@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import time
-import zlib
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
@@ -28,17 +27,6 @@ from solvent.ml.training.weights.start_weights import find_untouched
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.plan import StepPrograms
-
-MARKED_ELEMENTS = 64
-
-
-def compute_mark(tensors: Sequence[np.ndarray]) -> int:
-    """Return a checksum of a few elements of some weights, by which an update's weights are looked up."""
-    checksum = 0
-    for tensor in tensors:
-        elements = tensor.reshape(-1)
-        checksum = zlib.crc32(elements[:: len(elements) // MARKED_ELEMENTS + 1].tobytes(), checksum)
-    return checksum
 
 
 def compute_first_state(first: Bundle) -> Tensors:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import secrets
 import shutil
+import threading
 from contextlib import suppress
 from pathlib import Path
-from typing import IO
+from typing import IO, NamedTuple
 
 from solvent.machine.directories import data_path
 from solvent.machine.file_locks import lock_file
@@ -17,13 +18,29 @@ MANIFEST_FILE = "manifest.json"
 """Describes the part of a journal that was saved. A folder without it cannot be resumed."""
 LOCK_FILE = "lock"
 
+_held: set[Path] = set()
+"""The journals of this process. A lock that is not inherited excludes only other processes."""
+_guard = threading.Lock()
+
+
+class Lock(NamedTuple):
+    """The exclusive use of a journal."""
+
+    folder: Path
+    file: IO[bytes]
+
+    def release(self) -> None:
+        """Let others use the journal."""
+        self.file.close()
+        _held.discard(self.folder)
+
 
 def journals_folder() -> Path:
     """Return the directory with a folder for each live training."""
     return data_path("recordings")
 
 
-def create_folder() -> tuple[Path, IO[bytes]]:
+def create_folder() -> tuple[Path, Lock]:
     """Return a new folder that only this user can read, and its lock."""
     folder = journals_folder() / secrets.token_hex(16)
     folder.mkdir(0o700, parents=True)
@@ -32,20 +49,24 @@ def create_folder() -> tuple[Path, IO[bytes]]:
     return (folder, lock) if lock else create_folder()  # another process has just pruned it
 
 
-def lock_folder(folder: Path) -> IO[bytes] | None:
-    """Return the lock of a journal, which lasts until it is closed; None if the journal is in use, or gone."""
-    try:
-        lock = (folder / LOCK_FILE).open("r+b")
-    except OSError:
-        return None
-    try:
-        lock_file(lock)
-    except BlockingIOError:
-        lock.close()
-        return None
-    except OSError:  # the file system has no locks
-        pass
-    return lock
+def lock_folder(folder: Path) -> Lock | None:
+    """Return the lock of a journal; None if the journal is in use, or gone."""
+    with _guard:
+        if folder in _held:
+            return None
+        try:
+            file = (folder / LOCK_FILE).open("r+b")
+        except OSError:
+            return None
+        try:
+            lock_file(file, is_inherited=False)  # a loader's workers may outlive the training
+        except BlockingIOError:
+            file.close()
+            return None
+        except OSError:  # the file system has no locks
+            pass
+        _held.add(folder)
+    return Lock(folder, file)
 
 
 def list_saved() -> list[Path]:
@@ -83,7 +104,7 @@ def prune_journals(limit: int, kept_count: int = 0) -> int:
     freed = 0
     for folder in unwanted:
         if lock := lock_folder(folder):
-            with lock:
-                freed += measure_size(folder)
-                delete_journal(folder)
+            freed += measure_size(folder)
+            delete_journal(folder)
+            lock.release()
     return freed

@@ -62,10 +62,14 @@ class Disk:
     def __init__(self, setup: LiveSetup) -> None:
         self._setup = setup
         self._has_forecast = False
+        self._checked_bytes = 0
+        """The size of the samples at the last check."""
 
     def validate(self, journal: Journal, plan: Plan) -> None:
         """Raise `DiskTooSmall` if the result would soon not fit. Once, say so if that is to be expected later."""
         rows = _measure_samples(journal, plan)
+        if self._checked_bytes and rows < self._checked_bytes + SPARE_BYTES // 16:
+            return
         weights = sum(kind.bytes for _, _, kind in plan.programs[0].checked.state)
         certify = self._setup.certify
         # The samples are written for the task, and then copied into the folder, with the first and last weights.
@@ -87,6 +91,7 @@ class Disk:
                     "rows that return unchanged are stored once"
                 )
             self._forecast(len(journal), growing[device] + rows * (path == journal.folder), free - needed)
+        self._checked_bytes = rows
 
     def _forecast(self, steps: int, used: int, spare: int) -> None:
         room = steps + spare * steps // max(used, 1)

@@ -13,7 +13,6 @@ from functools import cached_property
 import numpy as np
 
 from solvent.certificates.evidence import NotChecked
-from solvent.certificates.statement import MAX_BYTES
 from solvent.certificates.validation import check_untrusted
 from solvent.formats.model_format import read_format, with_format
 from solvent.formats.step_programs import pack_steps
@@ -31,13 +30,10 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import MAXIMUM_NAME
 from solvent.runtime.parameters import DEV
 from solvent.runtime.vm.check import CheckedProgram
-from solvent.runtime.vm.plan import MAX_ORDER
 from solvent.runtime.vm.program import Input
 
 MAX_NAMES = DEV.market.maximum_blob_fields
 """The most fields of a task, and the most step scalars."""
-MAX_CODE_BYTES = (MAX_BYTES - 2**20) * 3 // 4 - MAX_ORDER
-"""The most bytes of all programs. A certificate has them in Base64, beside their order and a little else."""
 WHOLE_UPDATE = (WEIGHT, ENDS, SCALE)
 """The columns that are 1 at a step whose program does not accumulate."""
 
@@ -127,11 +123,6 @@ def join_live_programs(programs: Sequence[LiveProgram], first_init: bytes) -> Pl
             check_untrusted(code)
     except (ProgramError, NotChecked) as error:
         raise TaskTooLarge(f"with this step's program, no reader would accept the task: {error}") from None
-    if (size := sum(map(len, codes))) > MAX_CODE_BYTES:
-        raise TaskTooLarge(
-            f"with this step, the task's {len(programs)} programs take {size:,} bytes, but a certificate holds "
-            f"{MAX_CODE_BYTES:,}: give the batches fewer shapes"
-        )
     return Plan(tuple(programs), layout, scalar_names, codes[:-1], codes[-1], constants)
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import IO, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
-from torch import Tensor
+from torch import Tensor, nn
 
 from solvent.ml.backend.inputs.kept_bundles import copy_bundle
 from solvent.ml.backend.objects.optimizer_state import read_optimizer_state
@@ -17,10 +17,10 @@ from solvent.ml.capture.optim.kinds import find_kind, name_kind
 from solvent.ml.capture.optim.optimizers import read_optimizer
 from solvent.ml.capture.optim.step_counts import STEP
 from solvent.ml.live.catalog import FIRST_FOLDER
-from solvent.ml.live.engine import Engine, compute_mark
+from solvent.ml.live.engine import Engine
 from solvent.ml.live.journal import Journal
-from solvent.ml.live.journal_folders import LOCK_FILE, create_folder, lock_folder
-from solvent.ml.live.mirrors import MODEL, find_different, list_mirrors
+from solvent.ml.live.journal_folders import LOCK_FILE, Lock, create_folder, list_saved, lock_folder
+from solvent.ml.live.mirrors import Marker, find_different, list_mirrors
 from solvent.ml.live.plan import join_live_programs
 from solvent.ml.live.terms import LiveSetup
 from solvent.ml.training.bundle import Bundle
@@ -36,7 +36,7 @@ class Resumed(NamedTuple):
     """A locked journal that ends after some ``updates``, and an engine that has their state."""
 
     engine: Engine
-    lock: IO[bytes]
+    lock: Lock
     updates: int
 
 
@@ -49,15 +49,14 @@ def describe_objects(setup: LiveSetup) -> str:
     return hash_tagged(b"solvent:live", repr(described).encode()).hex()
 
 
-def list_marked(journal: Journal) -> list[str]:
-    """Return the weights whose elements give each step's mark: the first, a middle and the last that are trained."""
-    names = journal.facts["always_updated"] or journal.facts["trained"]
-    return [MODEL + name for name in dict.fromkeys((names[0], names[len(names) // 2], names[-1]))]
+def build_marker(journal: Journal, model: nn.Module) -> Marker:
+    """Return what marks a journal's steps."""
+    return Marker(model, journal.facts["always_updated"] or journal.facts["trained"])
 
 
-def list_candidates(journal: Journal, mirrors: Mapping[str, Tensor]) -> list[int]:
-    """Return the updates after which the weights may have been those of the ``mirrors``."""
-    mark = compute_mark([mirrors[name].detach().cpu().float().numpy() for name in list_marked(journal)])
+def list_candidates(journal: Journal, model: nn.Module) -> list[int]:
+    """Return the updates after which a model may have had its present weights."""
+    mark = build_marker(journal, model).mark_model()
     marks = journal.collect("mark")[journal.list_update_ends() - 1]
     return [int(update) + 1 for update in np.flatnonzero(marks == mark)]
 
@@ -85,7 +84,7 @@ def resume_journal(folder: Path, setup: LiveSetup, objects: str, update: int | N
         lock = lock_folder(folder)
         if lock is None:
             return None
-        stack.enter_context(lock)
+        stack.callback(lock.release)
         try:
             if Journal.read_facts(folder).get("objects") != objects:
                 return None
@@ -106,7 +105,7 @@ def resume_journal(folder: Path, setup: LiveSetup, objects: str, update: int | N
     return Resumed(engine, lock, update)
 
 
-def _move_to_copy(engine: Engine) -> IO[bytes]:
+def _move_to_copy(engine: Engine) -> Lock:
     """Let an engine continue with a copy of its journal, and return the lock of that."""
     folder, lock = create_folder()
     source = engine.journal.folder
@@ -133,7 +132,7 @@ def _cut(engine: Engine, step: int, update: int) -> None:
 def _find_state(journal: Journal, setup: LiveSetup, update: int | None) -> tuple[Engine, int] | None:
     mirrors = list_mirrors(setup.model, setup.optimizer)
     if update is None:
-        candidates = [own for own in list_candidates(journal, mirrors) if _has_counts(journal, setup, own)]
+        candidates = [own for own in list_candidates(journal, setup.model) if _has_counts(journal, setup, own)]
     else:
         candidates = [update] if 1 <= update <= len(journal.list_update_ends()) else []
     if not candidates:
@@ -175,3 +174,12 @@ def open_engine(journal: Journal) -> Engine:
 def describe_start(first: Bundle) -> str:
     """Return a digest of all that a bundle's first state follows from."""
     return hash_tagged(b"solvent:live", first.start_root + first.record.init).hex()
+
+
+def list_saved_seeds() -> set[int]:
+    """Return the seeds of the journals that can be resumed."""
+    seeds = set()
+    for folder in list_saved():
+        with suppress(*DAMAGE):
+            seeds.add(Journal.read_facts(folder)["seed"])
+    return seeds

@@ -11,16 +11,17 @@ import secrets
 import shutil
 import tempfile
 import weakref
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import IO
+
+import numpy as np
 
 from solvent.certificates.records import verify_evidence
 from solvent.ml.backend.folders.certified_folder import CertifiedFolder, refuse_folder
 from solvent.ml.backend.inputs.cache_holds import read_limit
-from solvent.ml.backend.inputs.embedded_tensors import require_no_rows
+from solvent.ml.backend.inputs.embedded_tensors import require_no_rows, require_no_rows_in
 from solvent.ml.backend.objects.seeds import TASK_SEEDS, find_user_seed
 from solvent.ml.capture.optim.optimizers import validate_definition
 from solvent.ml.errors import InvalidRequest
@@ -28,10 +29,11 @@ from solvent.ml.live import finishing, resuming
 from solvent.ml.live.catalog import Catalog
 from solvent.ml.live.checkpoints import is_checkpoint
 from solvent.ml.live.compiling import Compiled
-from solvent.ml.live.engine import Engine, compute_mark
+from solvent.ml.live.engine import Engine
 from solvent.ml.live.journal import Journal, Step
 from solvent.ml.live.journal_folders import (
     MANIFEST_FILE,
+    Lock,
     create_folder,
     delete_journal,
     journals_folder,
@@ -39,12 +41,12 @@ from solvent.ml.live.journal_folders import (
     prune_journals,
 )
 from solvent.ml.live.limits import Disk, Length
-from solvent.ml.live.mirrors import MODEL, find_different, list_mirrors
+from solvent.ml.live.mirrors import MODEL, Marker, find_different, list_mirrors
 from solvent.ml.live.plan import LiveProgram, Plan, join_live_programs
 from solvent.ml.live.terms import DiskTooSmall, LiveBatch, LiveSetup, StepRefused, TooManyPrograms
 from solvent.ml.local.folders import write_local_folder
 from solvent.ml.local.run import SAVE_SECONDS, STOP_SECONDS, Finished
-from solvent.ml.training.bundle import save_hyperparameters, save_seed
+from solvent.ml.training.bundle import Bundle, save_hyperparameters, save_seed
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.saved_models.folder_update import EarlierResult
@@ -52,6 +54,7 @@ from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import ENDS, SCALE, WEIGHT
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.vm.plan import MAX_PROGRAMS
 from solvent.text.terminal import print_line
 
@@ -72,6 +75,8 @@ class LiveRun:
         certify = CertifiedFolder.of(setup.certify, None, setup.include_data).path
         seed = find_user_seed(setup.seed, None)
         self.setup = replace(setup, certify=certify, seed=secrets.randbelow(TASK_SEEDS) if seed is None else seed)
+        # The first weights are not known yet, and `resume` may bring another seed.
+        _validate_owner(certify, lambda spec: spec.seed in {self.setup.seed, *resuming.list_saved_seeds()})
         self.updates = 0
         self._is_kept = is_kept
         if is_kept:
@@ -88,7 +93,7 @@ class LiveRun:
         self._update_skippable: tuple[str, ...] = ()
         self._indices: dict[int, tuple[LiveProgram, int]] = {}
         """By identity, the programs that steps have run, each with its place in the plan."""
-        self._marked: list[str] = []
+        self._marker: Marker | None = None
         self._length = Length()
         self._disk = Disk(self.setup)
 
@@ -119,14 +124,14 @@ class LiveRun:
             raise StepRefused("this batch gives other parameters a gradient than the earlier ones of its update")
         self._update_skippable = program.skippable
 
-        index = self._make_room(program)
+        index = self._make_room(program, rows)
         engine = self._reach(self.steps)
         numbers = [scalars[name] for name in program.scalar_names]
         metrics = engine.advance(index, rows, numbers)
         step = self.steps + 1
         if is_checkpoint(step):
             self._journal.add_roots(step, hash_tensors(engine.list_changing()))
-        mark = compute_mark([engine.state[name] for name in self._marked]) if is_last else 0
+        mark = self._marker.mark_state(engine.state) if is_last and self._marker else 0
         self._journal.add(Step(index, rows, numbers, metrics["loss"].item(), is_last, mark))
         self._position = 0 if is_last else position + 1
         self.updates += is_last
@@ -160,15 +165,19 @@ class LiveRun:
         first = self._catalog.first
         assert first is not None
         assert self.setup.seed is not None
-        _validate_owner(self.setup, first.start_root)
+        self._validate_start(first)
         plan = join_live_programs([program], first.record.init)
         self._journal.facts |= {
             "seed": self.setup.seed,
             "objects": resuming.describe_objects(self.setup),
             "start": resuming.describe_start(first),
         }
-        self._marked = resuming.list_marked(self._journal)
+        self._marker = resuming.build_marker(self._journal, self.setup.model)
         self._engine = Engine(self._journal, first, self.setup.seed, plan)
+
+    def _validate_start(self, first: Bundle) -> None:
+        """The folder's model must have begun with this seed and these weights. It is then moved to a backup."""
+        _validate_owner(self.setup.certify, lambda spec: (spec.seed, spec.start) == (self.setup.seed, first.start_root))
 
     def _reach(self, step: int) -> Engine:
         engine = self._engine
@@ -178,7 +187,7 @@ class LiveRun:
             engine.reach(step)
         return engine
 
-    def _make_room(self, program: LiveProgram) -> int:
+    def _make_room(self, program: LiveProgram, rows: list[np.ndarray]) -> int:
         """Return a program's place in the plan, which gets it if necessary. Raises `StepRefused`."""
         journal, engine = self._journal, self._engine
         assert engine is not None
@@ -197,6 +206,8 @@ class LiveRun:
         self._length.validate(journal, plan, index)
         if not self._indices and self.steps:
             self._validate_resumed()
+        if self.setup.certify is not None and not self.setup.include_data:
+            require_no_rows_in(program.checked, rows)
         if plan is not engine.plan:
             engine.adopt(plan)
         if index == len(known):
@@ -267,16 +278,16 @@ class LiveRun:
         self._leave = weakref.finalize(self, _leave, self._journal.folder, lock, os.getpid())
         self.setup = replace(self.setup, seed=self._journal.facts["seed"])
         self._catalog = Catalog(self.setup, self._journal)
-        self._marked = resuming.list_marked(self._journal)
-        _validate_owner(self.setup, resumed.engine.first.start_root)
+        self._marker = resuming.build_marker(self._journal, self.setup.model)
+        self._validate_start(resumed.engine.first)
         print_line(RESUMING.format(updates=self.updates))
         return True
 
     def find_update(self) -> int | None:
         if self._engine is None or not self.updates:
             return None
-        mirrors = list_mirrors(self.setup.model)
-        return resuming.find_update(self._engine, resuming.list_candidates(self._journal, mirrors), mirrors)
+        model = self.setup.model
+        return resuming.find_update(self._engine, resuming.list_candidates(self._journal, model), list_mirrors(model))
 
     # -- The end ------------------------------------------------------------------------------------------------------
 
@@ -312,7 +323,7 @@ class LiveRun:
         self._leave()
 
 
-def _leave(folder: Path, lock: IO[bytes] | None, owner: int) -> None:
+def _leave(folder: Path, lock: Lock | None, owner: int) -> None:
     """Delete a journal's bundles, or all of it if it was never saved, and unlock it."""
     if os.getpid() == owner:  # and not in a loader's worker, which has a copy of the training
         for bundle_folder in folder.glob(f"{BUNDLE_PREFIX}*"):
@@ -320,7 +331,7 @@ def _leave(folder: Path, lock: IO[bytes] | None, owner: int) -> None:
         if not (folder / MANIFEST_FILE).exists():
             delete_journal(folder)
     if lock is not None:
-        lock.close()
+        lock.release()
 
 
 @contextmanager
@@ -337,14 +348,13 @@ def _validate_kept(setup: LiveSetup) -> None:
             raise InvalidRequest(f"{name} is not the model's, so its name must not begin with {MODEL!r}")
 
 
-def _validate_owner(setup: LiveSetup, start_root: bytes) -> None:
-    """Raise `InvalidRequest` if ``certify`` holds a model that did not begin with this seed and these weights."""
-    earlier = EarlierResult.read(setup.certify) if setup.certify else None
+def _validate_owner(folder: Path | None, may_be_own: Callable[[TaskSpec], bool]) -> None:
+    """Raise `InvalidRequest` if a folder holds the model of another training."""
+    earlier = EarlierResult.read(folder) if folder else None
     if earlier is None:
         return
     with suppress(SolventError):
-        spec = verify_evidence(earlier.evidence).last.spec if earlier.evidence else None
-        if spec is not None and (spec.seed, spec.start) == (setup.seed, start_root):
+        if earlier.evidence is not None and may_be_own(verify_evidence(earlier.evidence).last.spec):
             return
-    fault = f"{setup.certify} holds {earlier.describe()}, which is not this training"
+    fault = f"{folder} holds {earlier.describe()}, which is not this training"
     raise refuse_folder(fault, "choose another folder, or delete that one", "")

@@ -58,3 +58,17 @@ def test_a_malformed_base_accuses_nobody(page: Page, lora: Inputs, tmp_path: Pat
     base = shutil.copytree(lora.base, tmp_path / "base")
     spoil(base / "model.safetensors", malformation)
     assert page.check_as_command(replace(lora, base=base))["verdict"] != "failed"
+
+
+def test_a_recording_whose_rows_are_stored_once_is_replayed(page: Page, tmp_path: Path) -> None:
+    from tests.ml.live.loops import Loop
+
+    loop = Loop.of(certify=tmp_path / "model", include_data=True)
+    loop.run(range(20))
+    loop.finish(folder=tmp_path / "model")
+    loop.live.close()
+    inputs = Inputs(tmp_path / "model", "", "all")
+    assert page.check_as_command(inputs)["verdict"] == "verified"
+
+    spoil(next(inputs.folder.glob("reproduce/inputs/data-*.distinct")), "flipped bit")
+    assert page.check_as_command(inputs)["verdict"] == "failed"

@@ -119,15 +119,26 @@ def require_no_rows(bundle: Bundle, is_private: bool, include_data: bool) -> Non
         return
     for constant in _list_constants(bundle):
         if _has_rows(constant, bundle):
-            raise InvalidRequest(
-                f"{_describe(constant)}. It has rows of the data, and the certificate would publish them with the "
-                f"program. {REMEDY}. Or allow that with `include_data=True`"
-            )
+            raise _refuse_rows(constant)
     for name in _list_embedded_rows(bundle):  # no `upload_rows` has seen this bundle
         raise InvalidRequest(
             f"{name} has rows of the data, and was compiled into a program that the certificate would publish. Train "
             "from the script or the task file, with the model built again. Or allow that with `include_data=True`"
         )
+
+
+def require_no_rows_in(program: CheckedProgram, batch: Collection[np.ndarray]) -> None:
+    """Do as `require_no_rows` for one step program, and the fields of one batch."""
+    for constant in _list_joined(program):
+        if any(_has_row_of(constant, samples) for samples in batch):
+            raise _refuse_rows(constant)
+
+
+def _refuse_rows(constant: np.ndarray) -> InvalidRequest:
+    return InvalidRequest(
+        f"{_describe(constant)}. It has rows of the data, and the certificate would publish them with the program. "
+        f"{REMEDY}. Or allow that with `include_data=True`"
+    )
 
 
 def _has_rows(constant: np.ndarray, bundle: Bundle) -> bool:

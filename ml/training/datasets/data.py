@@ -23,11 +23,11 @@ from solvent.ml.training.datasets.errors import DataMalformed as DataMalformed
 from solvent.ml.training.datasets.errors import DataMissing as DataMissing
 from solvent.ml.training.datasets.npz import read_npz
 from solvent.ml.training.datasets.repeated_rows import RepeatedRows
-from solvent.ml.training.large_arrays import LARGE, allocate_array, read_in_pieces
+from solvent.ml.training.large_arrays import LARGE, RESIDENT_BYTES, allocate_array, page_out, read_in_pieces
 from solvent.ml.training.paged_trees import PagedTree
 from solvent.runtime.codec import Hash
-from solvent.runtime.commitments import sample_roots
-from solvent.runtime.hashing import HASH_BYTES, split_hashes
+from solvent.runtime.commitments import CHUNK, CHUNK_BYTES, sample_roots
+from solvent.runtime.hashing import HASH_BYTES, hash_rows, split_hashes
 from solvent.runtime.trees import Tree, climb, depth_of, root_of
 from solvent.runtime.vm.job import DataSource, Field
 
@@ -199,16 +199,21 @@ def data_root_of(
 
 def _hash_blocks(column: Array | RepeatedRows) -> Iterator[Array]:
     """Yield the roots of a field's samples, as rows of bytes, `REPORTED_SAMPLES` at a time."""
+    starts = range(0, len(column), REPORTED_SAMPLES)
     if isinstance(column, RepeatedRows):  # each row is hashed once
         distinct = allocate_array((len(column.rows), HASH_BYTES), np.uint8)
-        for number, block in enumerate(_hash_blocks(column.rows)):
-            distinct[number * REPORTED_SAMPLES :][: len(block)] = block
-        for first in range(0, len(column), REPORTED_SAMPLES):
-            yield distinct.take(column.index[first : first + REPORTED_SAMPLES], axis=0)
+        for first, block in zip(starts, _hash_blocks(column.rows), strict=False):
+            distinct[first : first + len(block)] = block
+        yield from (distinct[column.index[first : first + REPORTED_SAMPLES]] for first in starts)
         return
-    roots = _field_roots(np.ascontiguousarray(column))
-    while some := b"".join(islice(roots, REPORTED_SAMPLES)):
-        yield np.frombuffer(some, np.uint8).reshape(-1, HASH_BYTES)
+    if column.nbytes < RESIDENT_BYTES and 0 < (size := column[:1].nbytes) <= CHUNK_BYTES:  # labels, above all
+        content = np.ascontiguousarray(column).reshape(len(column), -1).view(np.uint8)
+        blocks = (hash_rows(CHUNK, content[first : first + REPORTED_SAMPLES].ravel().data, size) for first in starts)
+    else:
+        roots = _field_roots(np.ascontiguousarray(column))
+        blocks = (b"".join(islice(roots, REPORTED_SAMPLES)) for _ in starts)
+    yield from (np.frombuffer(block, np.uint8).reshape(-1, HASH_BYTES) for block in blocks)
+    page_out(column)
 
 
 def _sample_roots(arrays: Mapping[str, Array], fields: tuple[Field, ...]) -> Iterator[bytes]:

@@ -6,24 +6,28 @@ row, under that name with `INDEX`. The data root is that of all samples, so no t
 
 from __future__ import annotations
 
+import shutil
+import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
+from numpy.lib.mixins import NDArrayOperatorsMixin
 
 from solvent.machine.atomic_files import write_pieces
-from solvent.ml.training.large_arrays import allocate_array, page_out
+from solvent.machine.sizes import format_size
+from solvent.ml.training.large_arrays import LARGE, allocate_array, page_out
 from solvent.ml.training.tensor_files import FILE_ORDER, PIECE_BYTES, encode_header, file_limit, map_file
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, layout_of, require_layout
 
 INDEX = "/row"
 
 
-class RepeatedRows:
+class RepeatedRows(NDArrayOperatorsMixin):
     """A read-only array of samples that is ``rows[index]``. Reading some samples copies only those.
 
-    It stands in `Tensors` for an array. NumPy's functions get all samples, which may then lie in a temporary file.
+    It stands in `Tensors` for an array. Any other use of it gets all samples, which may then lie in a temporary file.
     """
 
     def __init__(self, rows: np.ndarray, index: np.ndarray) -> None:
@@ -40,15 +44,17 @@ class RepeatedRows:
 
     def __getitem__(self, key: Any) -> Any:
         samples, *within = key if isinstance(key, tuple) else (key,)
+        if samples is Ellipsis or samples is None:
+            return np.asarray(self)[key]
         if within and not isinstance(samples, slice):
             return self.rows[self.index[samples], *within]
-        rows = self.rows.take(self.index[samples], axis=0)
+        rows = self.rows[self.index[samples]]
         return rows[:, *within] if within else rows
 
     def take(self, indices: np.ndarray, axis: int) -> np.ndarray:
         """Copy some samples."""
         assert axis == 0
-        return self.rows.take(self.index.take(indices), axis=0)
+        return self.rows[self.index.take(indices)]
 
     def list_pieces(self) -> list[slice]:
         """Divide the samples into pieces that fit into memory."""
@@ -56,10 +62,18 @@ class RepeatedRows:
         return [slice(first, first + count) for first in range(0, len(self), count)]
 
     def __array__(self, dtype: Any = None, copy: bool | None = None) -> np.ndarray:
+        # A stranger's small file can stand for any number of bytes.
+        if self.nbytes >= LARGE and self.nbytes > shutil.disk_usage(tempfile.gettempdir()).free // 2:
+            raise MemoryError(f"with their repetitions, the samples take {format_size(self.nbytes)}")
         whole = allocate_array(self.shape, dtype or self.dtype)
         for piece in self.list_pieces():
             whole[piece] = self[piece]
         return whole
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_") or not hasattr(np.ndarray, name):
+            raise AttributeError(name)
+        return getattr(np.asarray(self), name)
 
 
 def repeat_rows(rows: np.ndarray, index: np.ndarray) -> np.ndarray:

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import shutil
+import subprocess
+import sys
 from functools import partial
+from pathlib import Path
 
 import pytest
 import torch
@@ -12,7 +15,8 @@ from solvent.ml.live import engine, training
 from solvent.ml.live.journal_folders import journals_folder, prune_journals
 from solvent.ml.live.mirrors import list_mirrors
 from solvent.ml.local.saved_states import states_folder
-from tests.ml.live.loops import ROWS, Loop, batch_at, take
+from tests.ml.live.loops import ROWS, Loop, batch_at, build_model, take
+from tests.support.tiers import ROOT
 
 pytestmark = pytest.mark.extended
 
@@ -144,3 +148,38 @@ def test_only_saved_journals_outlast_their_training() -> None:
     assert prune_journals(2**30) == prune_journals(0, kept_count=1) == 0
     assert prune_journals(0) > 0
     assert not list(journals_folder().iterdir())
+
+
+@pytest.mark.thorough
+def test_a_model_that_trains_in_half_precision_is_found_by_its_rounded_weights() -> None:
+    model = build_model().to(torch.bfloat16)
+    loop = Loop(model, torch.optim.SGD(model.parameters(), 0.5))
+    for step in range(3):
+        loop.live.step(batch_at(step, 11))
+        if step == 1:
+            loop.load()
+
+    assert loop.live.find_update() == 2
+
+
+KILLED = """
+import os, sys, torch
+from tests.ml.live.loops import Loop
+loop = Loop.of()
+loop.run(range(4))
+torch.save(loop.checkpoint(), sys.argv[1])
+loop.run(range(4, 300))
+os._exit(0)
+"""
+
+
+@pytest.mark.thorough
+def test_a_killed_process_is_continued(tmp_path: Path) -> None:
+    subprocess.run([sys.executable, "-c", KILLED, tmp_path / "checkpoint"], cwd=ROOT, check=True)
+    whole = Loop.of()
+    whole.run(range(7))
+
+    resumed = resume(torch.load(tmp_path / "checkpoint"))
+    resumed.run(range(4, 7))
+
+    assert resumed.finish().result.task == whole.finish().result.task
