@@ -80,7 +80,8 @@ class LiveTraining(Protocol):
     def finish(self, update: int | None = None, folder: Path | None = None) -> Finished | None:
         """Return the task that ends after an update, by default the last whole one, and certify it in ``folder``.
 
-        A reader returns None. No step may follow.
+        A reader returns None. No step may follow. Raises `InvalidRequest` if `LiveSetup.certify` turns out to hold
+        the model of another training. It can then be called again, with another folder.
         """
 
     def close(self) -> None:

@@ -11,21 +11,21 @@ import secrets
 import shutil
 import tempfile
 import weakref
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
 
-from solvent.certificates.records import verify_evidence
-from solvent.ml.backend.folders.certified_folder import CertifiedFolder, refuse_folder
+from solvent.machine.directories import expand_home
+from solvent.ml.backend.folders.certified_folder import CertifiedFolder
 from solvent.ml.backend.inputs.cache_holds import read_limit
 from solvent.ml.backend.inputs.embedded_tensors import require_no_rows, require_no_rows_in
 from solvent.ml.backend.objects.seeds import TASK_SEEDS, find_user_seed
 from solvent.ml.capture.optim.optimizers import validate_definition
 from solvent.ml.errors import InvalidRequest
-from solvent.ml.live import finishing, resuming
+from solvent.ml.live import finishing, ownership, resuming
 from solvent.ml.live.catalog import Catalog
 from solvent.ml.live.checkpoints import is_checkpoint
 from solvent.ml.live.compiling import Compiled
@@ -46,15 +46,12 @@ from solvent.ml.live.plan import LiveProgram, Plan, join_live_programs
 from solvent.ml.live.terms import DiskTooSmall, LiveBatch, LiveSetup, StepRefused, TooManyPrograms
 from solvent.ml.local.folders import write_local_folder
 from solvent.ml.local.run import SAVE_SECONDS, STOP_SECONDS, Finished
-from solvent.ml.training.bundle import Bundle, save_hyperparameters, save_seed
+from solvent.ml.training.bundle import save_hyperparameters, save_seed
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.hashing import hash_tensors
-from solvent.ml.training.saved_models.folder_update import EarlierResult
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import ENDS, SCALE, WEIGHT
-from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.vm.plan import MAX_PROGRAMS
 from solvent.text.terminal import print_line
 
@@ -76,7 +73,7 @@ class LiveRun:
         seed = find_user_seed(setup.seed, None)
         self.setup = replace(setup, certify=certify, seed=secrets.randbelow(TASK_SEEDS) if seed is None else seed)
         # The first weights are not known yet, and `resume` may bring another seed.
-        _validate_owner(certify, lambda spec: spec.seed in {self.setup.seed, *resuming.list_saved_seeds()})
+        ownership.validate_seed(certify, lambda: {self.setup.seed, *resuming.list_saved_seeds()})
         self.updates = 0
         self._is_kept = is_kept
         if is_kept:
@@ -165,7 +162,7 @@ class LiveRun:
         first = self._catalog.first
         assert first is not None
         assert self.setup.seed is not None
-        self._validate_start(first)
+        ownership.validate_start(self.setup, first)
         plan = join_live_programs([program], first.record.init)
         self._journal.facts |= {
             "seed": self.setup.seed,
@@ -174,10 +171,6 @@ class LiveRun:
         }
         self._marker = resuming.build_marker(self._journal, self.setup.model)
         self._engine = Engine(self._journal, first, self.setup.seed, plan)
-
-    def _validate_start(self, first: Bundle) -> None:
-        """The folder's model must have begun with this seed and these weights. It is then moved to a backup."""
-        _validate_owner(self.setup.certify, lambda spec: (spec.seed, spec.start) == (self.setup.seed, first.start_root))
 
     def _reach(self, step: int) -> Engine:
         engine = self._engine
@@ -279,7 +272,7 @@ class LiveRun:
         self.setup = replace(self.setup, seed=self._journal.facts["seed"])
         self._catalog = Catalog(self.setup, self._journal)
         self._marker = resuming.build_marker(self._journal, self.setup.model)
-        self._validate_start(resumed.engine.first)
+        ownership.validate_start(self.setup, resumed.engine.first)
         print_line(RESUMING.format(updates=self.updates))
         return True
 
@@ -312,10 +305,23 @@ class LiveRun:
             save_hyperparameters(bundle.folder, {"Optimizer": optimizer, "Optimizer updates": f"{update:,}"})
             result = finishing.build_result(journal, plan, first, bundle, state)
         if folder is not None:
-            require_no_rows(bundle, False, self.setup.include_data)
-            loss = float(journal.collect("loss")[steps - 1])
-            write_local_folder([result], state, folder, self.setup.include_data, warn=print_line, final_loss=loss)
+            self._write_folder(Finished(result, state), folder)
         return Finished(result, state)
+
+    def _write_folder(self, finished: Finished, folder: Path) -> None:
+        journal = self._journal
+        task, bundle = finished.result
+        written = journal.facts.setdefault("written", [])
+        if expand_home(folder).absolute() == self.setup.certify:
+            ownership.validate_result(folder, {task.final_root, *map(bytes.fromhex, written)})
+        require_no_rows(bundle, False, self.setup.include_data)
+        written.append(task.final_root.hex())
+        with _writing(journal):
+            if (journal.folder / MANIFEST_FILE).exists():  # a training that resumes may replace this model
+                journal.save()
+            loss = float(journal.collect("loss")[task.spec.steps - 1])
+        include_data = self.setup.include_data
+        write_local_folder([finished.result], finished.state, folder, include_data, warn=print_line, final_loss=loss)
 
     def close(self) -> None:
         if self._engine is not None:
@@ -346,15 +352,3 @@ def _validate_kept(setup: LiveSetup) -> None:
     for name in setup.kept:
         if name.startswith(MODEL):
             raise InvalidRequest(f"{name} is not the model's, so its name must not begin with {MODEL!r}")
-
-
-def _validate_owner(folder: Path | None, may_be_own: Callable[[TaskSpec], bool]) -> None:
-    """Raise `InvalidRequest` if a folder holds the model of another training."""
-    earlier = EarlierResult.read(folder) if folder else None
-    if earlier is None:
-        return
-    with suppress(SolventError):
-        if earlier.evidence is not None and may_be_own(verify_evidence(earlier.evidence).last.spec):
-            return
-    fault = f"{folder} holds {earlier.describe()}, which is not this training"
-    raise refuse_folder(fault, "choose another folder, or delete that one", "")

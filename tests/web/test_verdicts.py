@@ -70,5 +70,5 @@ def test_a_recording_whose_rows_are_stored_once_is_replayed(page: Page, tmp_path
     inputs = Inputs(tmp_path / "model", "", "all")
     assert page.check_as_command(inputs)["verdict"] == "verified"
 
-    spoil(next(inputs.folder.glob("reproduce/inputs/data-*.distinct")), "flipped bit")
+    spoil(next(inputs.folder.glob("reproduce/inputs/data-*.distinct.safetensors")), "flipped bit")
     assert page.check_as_command(inputs)["verdict"] == "failed"

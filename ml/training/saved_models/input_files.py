@@ -55,7 +55,7 @@ FOLDER = f"{INPUTS_FOLDER}/inputs"
 NAME_BYTES = 12
 """How much of a hash a file's name has."""
 OWN_NAME = re.compile(
-    rf"(data|scalars|start|environment)-[0-9a-f]{{{2 * NAME_BYTES}}}\.(safetensors|distinct|bin|json)"
+    rf"(data|scalars|start|environment)-[0-9a-f]{{{2 * NAME_BYTES}}}\.((distinct\.)?safetensors|bin|json)"
 )
 
 
@@ -70,7 +70,7 @@ def name_samples(spec: TaskSpec) -> str:
 
 def name_distinct_samples(spec: TaskSpec) -> str:
     """Return the path of a task's samples if rows are stored once. Releases up to 0.7 would call that malformed."""
-    return _name("data", spec.data_blob, "distinct")
+    return _name("data", spec.data_blob, "distinct.safetensors")
 
 
 def locate_samples(folder: Path, spec: TaskSpec) -> str:

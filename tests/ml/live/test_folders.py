@@ -38,7 +38,7 @@ def test_a_reader_sees_and_compares_the_rows(tmp_path: Path) -> None:
 
 def test_a_changed_row_fails_the_replay(tmp_path: Path) -> None:
     certify(tmp_path / "model", 9)
-    (path,) = (tmp_path / "model/reproduce/inputs").glob("data-*.distinct")
+    (path,) = (tmp_path / "model/reproduce/inputs").glob("data-*.distinct.safetensors")
     content = bytearray(path.read_bytes())
     content[len(content) // 2] ^= 1
     path.write_bytes(content)

@@ -235,7 +235,7 @@ def test_a_refused_step_changes_nothing() -> None:
 
 
 @pytest.mark.thorough
-def test_a_folder_of_another_training_is_refused_at_the_first_step(tmp_path: Path) -> None:
+def test_a_folder_of_another_training_is_refused_as_soon_as_that_shows(tmp_path: Path) -> None:
     for _ in range(2):  # the same script may run again
         loop = Loop.of(certify=tmp_path / "model")
         loop.run(range(2))
@@ -243,4 +243,15 @@ def test_a_folder_of_another_training_is_refused_at_the_first_step(tmp_path: Pat
 
     assert not list((tmp_path / "model/reproduce/inputs").glob("data-*"))
     with pytest.raises(InvalidRequest, match="which is not this training"):
-        Loop.of(certify=tmp_path / "model", seed=6).run(range(1))
+        Loop.of(certify=tmp_path / "model", seed=6)
+    other_weights = Loop.of(certify=tmp_path / "model")
+    other_weights.model[2].bias.detach().zero_()
+    with pytest.raises(InvalidRequest, match="which is not this training"):
+        other_weights.run(range(1))
+    other_rows = Loop.of(certify=tmp_path / "model")
+    other_rows.run(range(3, 5))
+    certificate = {path: path.read_bytes() for path in (tmp_path / "model").glob("*.json")}
+    with pytest.raises(InvalidRequest, match="which is not this training"):
+        other_rows.finish(folder=tmp_path / "model")
+    other_rows.finish(folder=tmp_path / "other")
+    assert certificate == {path: path.read_bytes() for path in (tmp_path / "model").glob("*.json")} != {}

@@ -136,7 +136,6 @@ def test_a_loop_that_loads_its_checkpoint_continues_its_certificate(tmp_path: Pa
 
 @pytest.mark.extended
 @pytest.mark.thorough
-@pytest.mark.xfail(reason="a folder is recognised by its seed and its uploaded weights alone")
 def test_a_block_for_each_epoch_continues_one_folder_which_another_training_cannot_replace(tmp_path: Path) -> None:
     model, optimizer = build()
     for _ in range(2):
