@@ -221,13 +221,9 @@ def report_training(verified: Verified, training: Retraining) -> None:
         outcome = f"{scope} gave the certified checkpoints bit for bit."
     has_stand_in = any(task.spec.base or task.origins for task in training.first_tasks)
     if training.is_whole and not has_stand_in and not uncertified:
-        if not findings.trusts_chain:
-            findings.record_replay(WEIGHTS)
-            findings.record(WEIGHTS, Standing.CHECKED, "your replay ends in them")
-        elif not findings.has_doubts:
+        if findings.trusts_chain and not findings.has_doubts:
             outcome += " So nothing is assumed about the workers of those segments."
-        findings.drop_assumptions(describe_trust_in_workers(verified.certified))
-        findings.record(COMPUTATION, Standing.CHECKED, f"you replayed {scope}, bit for bit")
+        record_computed(verified, "your replay ends in them", f"you replayed {scope}, bit for bit")
     else:
         before = check_computation(verified.certified)
         replayed = scope + (" after the base that you gave" if has_stand_in else "")
@@ -237,3 +233,13 @@ def report_training(verified: Verified, training: Retraining) -> None:
     if earlier:
         outcome += f" It started from the given base, and left out {count(earlier, 'earlier task')}."
     findings.established.append(f"A replay of {outcome}")
+
+
+def record_computed(verified: Verified, of_weights: str, of_computation: str) -> None:
+    """Record, with the texts of two rows, that this machine has computed a whole training and got the folder's bits."""
+    findings = verified.findings
+    if not findings.trusts_chain:
+        findings.record_replay(WEIGHTS)
+        findings.record(WEIGHTS, Standing.CHECKED, of_weights)
+    findings.drop_assumptions(describe_trust_in_workers(verified.certified))
+    findings.record(COMPUTATION, Standing.CHECKED, of_computation)

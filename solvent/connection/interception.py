@@ -21,7 +21,8 @@ class Intercepted(SolventError):
     def __init__(self) -> None:
         super().__init__(
             "it asks for a node, and gets none during a verification. A script may call solvent.train, "
-            "solvent.evaluate, SolventLM and solvent.dev; for solvent.submit, pass the task file that it submits"
+            "solvent.record, solvent.evaluate, SolventLM and solvent.dev; for solvent.submit, pass the task file that "
+            "it submits"
         )
 
 

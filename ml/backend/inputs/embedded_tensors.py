@@ -51,7 +51,7 @@ def upload_embedded(bundle: Bundle, only: Collection[str] | None = None) -> Bund
     wide = bundle.with_halves({})  # a program keeps what it wrote of a weight in half precision
     init = check_bytes(wide.record.init)
     names = {tensor.state for tensor in wide.record.model_tensors} - wide.scalar_bounds.keys()  # those are random
-    embedded = _read_embedded(init, names if only is None else names.intersection(only))
+    embedded = read_embedded(init, names if only is None else names.intersection(only))
     if not embedded:
         return bundle
 
@@ -77,11 +77,11 @@ def _list_embedded_rows(bundle: Bundle) -> list[str]:
         return []
     wide = bundle.with_halves({})
     names = {tensor.state for tensor in wide.record.model_tensors} - wide.scalar_bounds.keys()
-    embedded = _read_embedded(check_bytes(wide.record.init), names)
+    embedded = read_embedded(check_bytes(wide.record.init), names)
     return [name for name, array in embedded.items() if _has_rows(array.ravel(), bundle)]
 
 
-def _read_embedded(init: CheckedProgram, names: set[str]) -> Tensors:
+def read_embedded(init: CheckedProgram, names: set[str]) -> Tensors:
     """Return those of the named tensors that are no mere pattern, such as zeros, a range or a triangle of ones."""
     listed = set[int]()
     for node, value in zip(init.program.nodes, init.node_starts, strict=True):

@@ -12,7 +12,8 @@ from solvent.ml.capture.frontends.task_syntax import may_define_build
 from solvent.ml.certificates.scripts.notebooks import Notebook, is_notebook
 from solvent.text.files import UnreadableFile
 
-CALLS = ("train", "evaluate", "dev", "SolventLM")
+TRAINING_CALLS = ("train", "record")
+CALLS = (*TRAINING_CALLS, "evaluate", "dev", "SolventLM")
 UNORDERED = ("set", "frozenset", "hash", "listdir", "scandir", "walk", "glob", "iglob", "rglob", "iterdir")
 """The functions whose results are in another order in another process, or on another file system."""
 OF_THE_MACHINE = ("cpu_count", "device_count", "is_bf16_supported", "get_device_capability")
@@ -49,7 +50,7 @@ class Syntax:
         if self._is_notebook:
             return True
         has_build = any(may_define_build(node) and not self._find_function(node) for node in self._parents)
-        calls = self._list_calls("train", "evaluate", "SolventLM")
+        calls = self._list_calls(*TRAINING_CALLS, "evaluate", "SolventLM")
         return bool(self._parents) and (not has_build or any(map(self._runs_on_import, calls)))
 
     @property
@@ -59,13 +60,13 @@ class Syntax:
 
     @property
     def trains(self) -> bool:
-        """Whether it has a call of `solvent.train`."""
-        return bool(self._list_calls("train"))
+        """Whether it has a call of `solvent.train` or `solvent.record`."""
+        return bool(self._list_calls(*TRAINING_CALLS))
 
     @property
     def trains_once(self) -> bool:
-        """Whether it has one call of `solvent.train`, which nothing repeats."""
-        calls = self._list_calls("train")
+        """Whether it has one such call, which nothing repeats."""
+        calls = self._list_calls(*TRAINING_CALLS)
         return len(calls) == 1 and self._runs_once(calls[0])
 
     @property
