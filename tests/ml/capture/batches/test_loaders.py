@@ -222,6 +222,15 @@ def test_shards_say_that_they_do_not_keep_the_order(tmp_path):
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
+def test_shards_get_each_padded_text_once(tmp_path):
+    loader = DataLoader(TEXTS, len(TEXTS) - 1, collate_fn=pad_words)
+    config = configure(Bag(masks=True), nn.CrossEntropyLoss(), loader, steps=2, compare=False)
+    assert len(config.train) > len(TEXTS)
+    assert compile_task(config, tmp_path, shards=2).record.samples == len(TEXTS)
+
+
+@pytest.mark.extended
 def test_shards_say_that_padding_changes_the_loss(tmp_path):
     loader = DataLoader(TEXTS, 2, collate_fn=pad_words, drop_last=True)
     config = configure(Bag(masks=False), nn.CrossEntropyLoss(), loader, steps=4, compare=False)
