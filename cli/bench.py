@@ -137,7 +137,7 @@ def audit(quick: bool, as_json: bool) -> None:
     help="Keep the frozen weights in this format; repeatable. nf4 needs bitsandbytes. Default: bfloat16.",
 )
 @option_with_default("--steps", 2, click.IntRange(2, 6), "Train this many steps.")
-@click.option("--cheat", is_flag=True, help="Have the solver lie in attention's backward pass; measure the dispute.")
+@click.option("--cheat", is_flag=True, help="Have the solver lie about a weight's gradient; measure the dispute.")
 @click.option("--chats", is_flag=True, help="Give chats of four lengths a step program each; settle and dispute them.")
 def large(quick: bool, as_json: bool, **options: Any) -> None:
     """Fine-tune Llama-type models with LoRA: each role's CPU time and peak memory, compared with PyTorch.

@@ -113,24 +113,12 @@ def _settle(case: Case) -> dict[str, Any]:
         return {"outcome": "settled", "wall_seconds": seconds, "footprint_bytes": _footprint(case, task)}
 
 
-def _choose_lie(bundle: Bundle) -> tuple[str, ...]:
-    """Return the options of a solver that changes the first gradient of attention scores.
-
-    With several programs, it changes a weight's gradient in the last of them. In short rows, an update may round a
-    wrong gradient of attention away, and the proof is then true.
-    """
-    steps = bundle.programs
-    if steps.plan is not None:
-        return "--corrupt-step", str(steps.order.rindex(len(steps.programs) - 1))
-    nodes = steps.first.program.nodes
-    node = next(index for index, candidate in enumerate(nodes) if candidate.op == "softmax_backward")
-    return "--corrupt-value", str(steps.first.node_starts[node + 1] - 1)
-
-
 def _refute(case: Case) -> dict[str, Any]:
-    """Have the solver lie, and wait for the verifier to win its dispute."""
+    """Have the solver change a weight's gradient in the last step program, and wait for the verifier to win."""
     bundle = Bundle.open(case.folder / "task")
-    lie = ("--strategy", "corrupt", *_choose_lie(bundle))
+    last = len(bundle.programs.programs) - 1
+    false_step = max(step for step in range(bundle.record.steps) if bundle.programs.index_at(step) == last)
+    lie = ("--strategy", "corrupt", "--corrupt-step", str(false_step))
     with ChildProcesses(case.folder) as family, Client(case.url, patience=120.0) as client:
         family.start(NODE, *case.node, "--quiet")
         for role, options in (("solver", lie), ("verifier", ())):
