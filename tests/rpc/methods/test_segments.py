@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
@@ -14,6 +16,7 @@ from solvent.runtime.parameters import TOKEN
 SUBMITTER, SOLVER, VERIFIER = "//Submitter", "//Solver", "//Verifier"
 
 
+@pytest.mark.extended
 def test_a_verifier_that_fails_a_segment_vouches_for_no_other() -> None:
     people = dict.fromkeys((SUBMITTER, SOLVER, VERIFIER), 1_000_000 * TOKEN)
     with PalletMarket(Rules.of(system.RULES_VERSION), "dev", people) as market:
