@@ -57,7 +57,9 @@ def _read_plain(prefix: str, attributes: Mapping[str, Any]) -> Facts:
     """Return the numbers and texts among attributes, also within dictionaries, where an adapter keeps its scale."""
     facts: Facts = {}
     for name, value in attributes.items():
-        if isinstance(value, PLAIN) and name not in CHANGING:
+        if name.endswith("active_adapter"):  # PEFT turns a name into a list of one
+            facts[f"{prefix}.{name}"] = [value] if isinstance(value, str) else list(value)
+        elif isinstance(value, PLAIN) and name not in CHANGING:
             facts[f"{prefix}.{name}"] = value
         elif type(value) is dict and not name.startswith("_"):
             facts[f"{prefix}.{name}"] = {key: item for key, item in value.items() if isinstance(item, PLAIN)}

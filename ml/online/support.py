@@ -34,7 +34,7 @@ _UNREAD = """
     transformers_continuous_batching_config max_tool_calling_iterations entropy_coef_min entropy_coef_max
     entropy_coef_delta entropy_target
 """
-ACCEPTED = frozenset((_OF_SAMPLING + _OF_THE_LOSS + _OF_THE_LOGS + _OF_SPEED + _UNREAD).split())
+ACCEPTED = frozenset(f"{_OF_SAMPLING} {_OF_THE_LOSS} {_OF_THE_LOGS} {_OF_SPEED} {_UNREAD}".split())
 """Arguments that are honoured, that concern only speed and precision, or that only a refused argument reads."""
 
 OWN_SAMPLER = "Solvent samples with its own exact kernels"

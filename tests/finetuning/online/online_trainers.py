@@ -130,4 +130,5 @@ def assert_equal_logs(own: Any, reference: Any, absent: tuple[str, ...] = ()) ->
     for logged, expected in zip(own.state.log_history, reference.state.log_history, strict=True):
         assert logged.keys() == expected.keys() - set(absent)
         for name in logged.keys() - set(OF_THE_CLOCK):
-            assert logged[name] == pytest.approx(expected[name], rel=2e-3, abs=2e-5), name
+            close = None if expected[name] is None else pytest.approx(expected[name], rel=2e-3, abs=2e-5)
+            assert logged[name] == close, name
