@@ -81,6 +81,25 @@ def measure_on_cluster(name: str, quick: bool, as_json: bool, **options: Any) ->
 
 @command.command()
 @bench_options
+@click.option(
+    "--updates",
+    type=click.IntRange(2),
+    metavar="N",
+    help="Instead, compare N updates of GRPO with TRL's, and one with short completions. Each takes about a minute.",
+)
+def rollouts(quick: bool, as_json: bool, updates: int | None) -> None:
+    """Compare the CPU time of exact sampling with that of Transformers' generate.
+
+    It needs the huggingface extra, and downloads 270 MB.
+    """
+    if updates is None:
+        measure("training.rollouts", quick, as_json)
+    else:
+        measure("training.online_updates", quick, as_json, is_long=True, updates=updates)
+
+
+@command.command()
+@bench_options
 @option_with_default(
     "--device", "cpu", click.Choice(["cpu", "cuda"]), "Run Solvent's kernels on the CPU or on an NVIDIA GPU."
 )
@@ -545,11 +564,6 @@ WITHOUT_OPTIONS = {
         "training.padding",
         "Compare the cost of fine-tuning on chats: padded, and packed into one length or several.\n\n"
         "It needs transformers and peft.",
-    ),
-    "rollouts": (
-        "training.rollouts",
-        "Compare the CPU time of exact sampling with that of Transformers' generate.\n\n"
-        "It needs the huggingface extra, and downloads 270 MB.",
     ),
     "workloads": (
         "market.workloads",

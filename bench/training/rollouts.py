@@ -68,12 +68,12 @@ def run(quick: bool, progress: Progress) -> Report:
         "first_batch_seconds": {"solvent": own[0].total, "transformers": theirs[0].total},
     }
     labels = ("a decoding step, ms", "a batch with its prompt, s", "the first batch, with compiling, s")
-    rows = tuple(_format_row(label, **sides) for label, sides in zip(labels, figures.values(), strict=True))
+    rows = tuple(format_row(label, **sides) for label, sides in zip(labels, figures.values(), strict=True))
     title = f"CPU time of {ROWS} completions of {length} tokens, for a prompt of {PROMPT_TOKENS}"
     return Report("rollouts", figures, (Table(title, ("", ">Solvent", ">Transformers", ">ratio"), rows),))
 
 
-def _format_row(label: str, solvent: float, transformers: float) -> tuple[str, ...]:
+def format_row(label: str, solvent: float, transformers: float) -> tuple[str, ...]:
     return label, f"{solvent:.1f}", f"{transformers:.1f}", f"{solvent / transformers:.2f}"
 
 

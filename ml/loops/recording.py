@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from itertools import count
-from pathlib import Path
 from typing import Any
 
 import torch
@@ -15,6 +13,7 @@ from torch import Tensor, nn
 from solvent.ml.capture.host.user_code import find_users_error
 from solvent.ml.live.interface import LiveSetup, open_training
 from solvent.ml.live.mirrors import MODEL, find_different, list_mirrors
+from solvent.ml.live.ownership import choose_sibling
 from solvent.ml.loops.edits import WriteLog, as_array, get_storage, is_same
 from solvent.ml.loops.errors import Fault, Line, LoopRefused, find_line
 from solvent.ml.loops.functions import AVERAGING, Function, describe, list_tensors
@@ -297,17 +296,10 @@ class Recording:
         done, folder = self._last or (self.updates.count if self.updates else 0), self.training.setup.certify
         if not done or folder is None:
             return ""
-        sibling = _choose_sibling(folder, done)
+        sibling = choose_sibling(folder, done)
         try:
             with taking_turn():
                 self.training.finish(done, sibling)
         except (SolventError, OSError) as error:
             return f"The training up to update {done:,} could not be certified in {sibling} either: {error}"
         return f"The training up to update {done:,} is certified in {sibling}, and {folder} was not written."
-
-
-def _choose_sibling(folder: Path, updates: int) -> Path:
-    """Return a new folder beside ``folder`` for a training that ended early."""
-    name = f"{folder.name}-until-update-{updates}"
-    siblings = (folder.with_name(name if attempt == 1 else f"{name}-{attempt}") for attempt in count(1))
-    return next(sibling for sibling in siblings if not sibling.exists())

@@ -15,8 +15,9 @@ from solvent.ml.backend.objects.seeds import FIRST_CALL, hash_seed
 from solvent.ml.capture.model_folder.companions import find_processor
 from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
 from solvent.ml.capture.user_step.wrappers import unwrap
-from solvent.ml.errors import NoResult
+from solvent.ml.errors import InvalidRequest, NoResult
 from solvent.ml.live.interface import LiveSetup, LiveTraining, open_training
+from solvent.ml.live.ownership import choose_sibling
 from solvent.ml.local.backend import EARLIER_UPDATE
 from solvent.ml.local.folders import LocalResult
 from solvent.ml.local.run import DIGEST, show_digest
@@ -79,7 +80,14 @@ def _certify(training: LiveTraining, certified: CertifiedFolder, submit: Callabl
             raise NoResult(f"the model is not certified, since {NOT_FROM_UPDATE}")
         print_line(f"The model has no digest, since {NOT_FROM_UPDATE}.")
         return
-    finished = training.finish(update, certified.path)
+    try:
+        finished = training.finish(update, certified.path)
+    except InvalidRequest as error:  # only its result tells this training from one with another reward
+        if certified.path is None:
+            raise
+        sibling = choose_sibling(certified.path, update)
+        training.finish(update, sibling)
+        raise NoResult(f"{error}. This model is trained, and has a local certificate in {sibling}") from None
     if finished is None:
         return
     task, bundle = finished.result

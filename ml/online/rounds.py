@@ -11,7 +11,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from solvent.formats.rollouts import COMPLETIONS, FOREIGN_TOKENS
+from solvent.formats.rollouts import ADVANTAGES, COMPLETIONS, FOREIGN_TOKENS, IS_SCORED
 from solvent.machine.resources import count_cores
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.patching import bind_late
@@ -102,7 +102,7 @@ class Rounds:
         stored = self._read_stored(range(self._training.steps - self._steps, self._training.steps))
         fields = self._score(rows, lambda *_: stored[COMPLETIONS]).fields
         has_prompts = np.array_equal(fields[step.PROMPTS] * fields[step.IS_PROMPT], stored[step.PROMPTS])
-        return has_prompts and np.allclose(fields[step.ADVANTAGES], stored[step.ADVANTAGES], rtol=1e-3, atol=1e-3)
+        return has_prompts and np.allclose(fields[ADVANTAGES], stored[ADVANTAGES], rtol=1e-3, atol=1e-3)
 
     def _score(self, rows: Rows, complete: Callable[[np.ndarray, np.ndarray], np.ndarray]) -> Scored:
         trainer = self._trainer
@@ -121,7 +121,7 @@ class Rounds:
         def calculate_rewards(*args: Any, **kwargs: Any) -> Tensor:
             with assigning(self._model, generate=own_generate):  # a reward function may ask the model itself
                 rewards: Tensor = own_rewards(*args, **kwargs)
-            fields[step.IS_SCORED] = (~rewards.isnan().all(1)).int().cpu().numpy()
+            fields[IS_SCORED] = (~rewards.isnan().all(1)).int().cpu().numpy()
             return rewards.cpu().double()  # in float32, another CPU would get other advantages
 
         def skip_model(_: Any, tokens: Tensor, __: Tensor, length: int, *___: Any, **____: Any) -> Any:
@@ -132,7 +132,7 @@ class Rounds:
         with assigning(self._model, generate=generate), assigning(trainer, **hooks):
             inputs = self._own_score(rows)
         inputs["advantages"] = inputs["advantages"].float()
-        fields[step.ADVANTAGES] = inputs["advantages"].cpu().numpy()
+        fields[ADVANTAGES] = inputs["advantages"].cpu().numpy()
         return Scored(inputs, fields)
 
     def _widen_prompts(self, prompts: np.ndarray, is_prompt: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
@@ -175,7 +175,7 @@ class Rounds:
             name: np.concatenate([_pad_left(own[name], self._largest.width) for own in stored]).repeat(self._share, 0)
             for name in (step.PROMPTS, step.IS_PROMPT)
         }
-        fields[step.ADVANTAGES] = np.concatenate([own[step.ADVANTAGES] for own in stored])
+        fields[ADVANTAGES] = np.concatenate([own[ADVANTAGES] for own in stored])
         return fields | {COMPLETIONS: np.concatenate([self._widen_completions(own[COMPLETIONS]) for own in stored])}
 
     def _widen_completions(self, stored: np.ndarray) -> np.ndarray:
@@ -219,11 +219,11 @@ class Rounds:
         trainer = self._trainer
         count = trainer.current_gradient_accumulation_steps
         fields = {name: rows[name][:: self._share, -shape.width :] for name in (step.PROMPTS, step.IS_PROMPT)}
-        fields |= {COMPLETIONS: rows[COMPLETIONS][:, : shape.length], step.ADVANTAGES: rows[step.ADVANTAGES]}
+        fields |= {COMPLETIONS: rows[COMPLETIONS][:, : shape.length], ADVANTAGES: rows[ADVANTAGES]}
         if not is_rloo(trainer):
             fields |= {step.TOKEN_COUNT: np.array(token_count, np.int32), step.ACCUMULATION: np.array(count, np.int32)}
         elif trainer.beta:
-            fields[step.IS_SCORED] = rows[step.IS_SCORED]
+            fields[IS_SCORED] = rows[IS_SCORED]
         weight = 1 / count if is_rloo(trainer) else 1.0  # GRPO's loss divides by itself
         clip_norm = trainer.args.max_grad_norm
         return LiveBatch("policy", self.loss, fields, clip_norm if clip_norm > 0 else None, weight)
@@ -231,9 +231,9 @@ class Rounds:
     def _build_example(self) -> LiveBatch:
         """Return a batch of the largest shape. No program depends on its values."""
         width, length = self._largest
-        shapes = {step.PROMPTS: (width,), step.IS_PROMPT: (width,), COMPLETIONS: (length,), step.IS_SCORED: ()}
+        shapes = {step.PROMPTS: (width,), step.IS_PROMPT: (width,), COMPLETIONS: (length,), IS_SCORED: ()}
         rows = {name: np.ones((self._rows, *shape), np.int32) for name, shape in shapes.items()}
-        return self._build_batch(rows | {step.ADVANTAGES: np.ones(self._rows, np.float32)}, self._largest, 1)
+        return self._build_batch(rows | {ADVANTAGES: np.ones(self._rows, np.float32)}, self._largest, 1)
 
 
 def _pad_left(array: np.ndarray, width: int) -> np.ndarray:

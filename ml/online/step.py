@@ -15,7 +15,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
-from solvent.formats.rollouts import COMPLETIONS, FOREIGN_TOKENS
+from solvent.formats.rollouts import ADVANTAGES, COMPLETIONS, FOREIGN_TOKENS, IS_SCORED
 from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import find_online_class
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
 from solvent.ml.capture.trace.reported_tensors import mark_reported
@@ -32,9 +32,6 @@ from solvent.ml.samples.recording import seeded
 
 PROMPTS = "prompts"
 IS_PROMPT = "is_prompt"
-ADVANTAGES = "advantages"
-IS_SCORED = "is_scored"
-"""0 for a completion for which every reward function has returned None."""
 TOKEN_COUNT = "token_count"
 """The trained tokens of the whole round."""
 ACCUMULATION = "accumulation"

@@ -73,6 +73,32 @@ def test_resuming_notices_an_edited_reward(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
+def test_another_reward_leaves_the_earlier_folder_and_gets_its_own(tmp_path: Path) -> None:
+    solvent.train(build(tmp_path / "out", max_steps=1), local=True, certify=tmp_path / "model")
+    task = online.read_task(tmp_path / "model")
+    with pytest.raises(NoResult, match=r"not this training.* has a local certificate in .*model-until-update-1"):
+        solvent.train(build(tmp_path / "out", max_steps=1, reward_weights=[-1]), local=True, certify=tmp_path / "model")
+    assert online.read_task(tmp_path / "model") == task != online.read_task(tmp_path / "model-until-update-1")
+
+
+@pytest.mark.thorough
+def test_qlora_with_bfloat16_adapters_resumes_and_is_certified(tmp_path: Path) -> None:
+    build_model(hidden_size=64, intermediate_size=64).save_pretrained(tmp_path / "base")
+
+    def train(**keywords: Any) -> Any:
+        four_bits = transformers.BitsAndBytesConfig(load_in_4bit=True, bnb_4bit_quant_type="nf4")
+        loading = {"quantization_config": four_bits, "device_map": "cpu", "dtype": torch.bfloat16}
+        model = transformers.AutoModelForCausalLM.from_pretrained(tmp_path / "base", **loading)
+        parts = {"model": model, "peft_config": build_lora()}
+        trainer = build(tmp_path / "out", parts=lambda: parts, bf16=True, **SAVING | {"max_steps": 2})
+        solvent.train(trainer, local=True, **keywords)
+        return online.read_task(keywords["certify"])
+
+    whole = train(certify=tmp_path / "whole")
+    assert train(certify=tmp_path / "resumed", resume_from_checkpoint=tmp_path / "out" / "checkpoint-1") == whole
+
+
+@pytest.mark.thorough
 def test_a_checkpoint_of_trl_starts_a_new_task_with_its_optimizer(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -94,8 +120,10 @@ def test_a_checkpoint_of_trl_starts_a_new_task_with_its_optimizer(
 @pytest.mark.thorough
 def test_evaluations_change_no_update_and_the_best_checkpoint_is_certified(tmp_path: Path) -> None:
     class Mine(trl.GRPOTrainer):
-        def evaluate(self, *args: Any, **kwargs: Any) -> dict[str, float]:
-            return super().evaluate(*args, **kwargs) | {"eval_distance": abs(self.state.global_step - 2)}
+        def evaluation_loop(self, *args: Any, **kwargs: Any) -> Any:
+            output = super().evaluation_loop(*args, **kwargs)
+            output.metrics["eval_distance"] = abs(self.state.global_step - 2)
+            return output
 
     best = {"load_best_model_at_end": True, "metric_for_best_model": "distance", "greater_is_better": False}
     evaluating = {"eval_strategy": "steps", "eval_steps": 1, "per_device_eval_batch_size": 4, "log_completions": True}
