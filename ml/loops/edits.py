@@ -149,7 +149,8 @@ class HeldGradients:
     def __init__(self, trained: Mapping[str, Tensor], log: WriteLog) -> None:
         self.trained = trained
         self.log = log
-        self.hook_fault: Fault | None = None
+        self.fault: Fault | None = None
+        """What is wrong with the gradients. It does not matter if the loop drops them."""
         self._arrays: dict[str, np.ndarray] = {}
 
     def keep(self) -> None:
@@ -181,7 +182,7 @@ class HeldGradients:
 
     @contextmanager
     def watching_hooks(self) -> Iterator[None]:
-        """Set `hook_fault` if a parameter's hook changes its gradient in this block."""
+        """Set `fault` if a parameter's hook changes its gradient in this block."""
         with ExitStack() as stack:
             for name, parameter in self.trained.items():
                 for hooks in filter(None, (parameter._backward_hooks, parameter._post_accumulate_grad_hooks)):
@@ -190,7 +191,7 @@ class HeldGradients:
             yield
 
     def watch(self, hook: Callable[[Tensor], Any], subject: str) -> Callable[[Tensor], Any]:
-        """Wrap a hook that is given a gradient, or the parameter that has it, so that it sets `hook_fault`."""
+        """Wrap a hook that is given a gradient, or the parameter that has it, so that it sets `fault`."""
 
         def watched(given: Tensor) -> Any:
             def read(tensor: Tensor | None) -> np.ndarray | None:
@@ -203,7 +204,7 @@ class HeldGradients:
             result = hook(given)
             if not is_same(before, read(given if result is None else result)):
                 code = getattr(hook, "__code__", None)
-                self.hook_fault = Fault(HOOK.format(subject), code and Line(code.co_filename, code.co_firstlineno))
+                self.fault = Fault(HOOK.format(subject), code and Line(code.co_filename, code.co_firstlineno))
             return result
 
         return watched

@@ -240,7 +240,8 @@ class _Variant:
     number: int
     constants: dict[int, float]
     """The numbers within the model that have not changed so far, by their places among the data."""
-    names: list[str]
+    names: dict[int, str]
+    """The fields by their places among the data. An empty tensor, as in a model's cache, needs none."""
 
 
 @dataclass
@@ -264,12 +265,11 @@ class Batches:
         variant.constants = constants
 
         def compute_loss(model: nn.Module, fields: dict[str, Tensor]) -> Tensor:
-            values = [
-                constants[place] if place in constants else fields[name] for place, name in enumerate(variant.names)
-            ]
+            values = [fields[names[place]] if place in names else _as_constant(one) for place, one in enumerate(data)]
             return playback.trace(model, values)
 
-        fields = {name: _as_array(data[place]) for place, name in enumerate(variant.names) if place not in constants}
+        names = {place: name for place, name in variant.names.items() if place not in constants}
+        fields = {name: _as_array(data[place]) for place, name in names.items()}
         return LiveBatch((variant.number, len(constants)), compute_loss, fields, clip_norm)
 
     def explain_variety(self, playback: Playback) -> Fault:
@@ -287,17 +287,23 @@ class Batches:
         return Fault("its clipping norm or its optimizer's options differ: change only learning rates and momenta")
 
 
-def _name_fields(data: Sequence[Data]) -> list[str]:
+def _name_fields(data: Sequence[Data]) -> dict[int, str]:
     """Name data by type and rank, so that the programs of a task can share their fields."""
     counts: Counter[str] = Counter()
-    names = []
-    for one in data:
+    names = {}
+    for place, one in enumerate(data):
         kind = "model_number" if one.is_in_model else "number"
         if isinstance(one.value, Tensor):
+            if not one.value.numel():
+                continue
             kind = f"{_as_array(one).dtype}_{one.value.dim()}d"
-        names.append(f"{kind}_{counts[kind]}")
+        names[place] = f"{kind}_{counts[kind]}"
         counts[kind] += 1
     return names
+
+
+def _as_constant(data: Data) -> Tensor | float:
+    return torch.zeros(data.value.shape, dtype=data.value.dtype) if isinstance(data.value, Tensor) else data.value
 
 
 def _as_array(data: Data) -> np.ndarray:

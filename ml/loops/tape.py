@@ -38,7 +38,8 @@ DETACHING = ("data", "detach")
 NUMBER_ARGUMENTS = (tuple, (tuple, SLOT, SLOT), (dict,))
 OUTSIDE_PARAMETER = (
     "the loss uses a parameter of shape {} that was not in the model when the block began. Make its network a "
-    "submodule of the model, frozen if it is not trained, and replace no layer within the block"
+    "submodule of the model, frozen if it is not trained, and replace no layer within the block. A network that a "
+    "second optimizer trains, as in a GAN, is not supported"
 )
 REWOUND = (
     "the loop rewinds or seeds the random generator, so that PyTorch would repeat a dropout mask or a draw. The "

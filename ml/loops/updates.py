@@ -22,8 +22,10 @@ from solvent.ml.loops.passes import Batches, Pass, Playback
 from solvent.ml.loops.reference import LOSS, Reference
 from solvent.ml.loops.tape import Operand, Tape
 from solvent.ml.patching import assigning
+from solvent.runtime.vm.plan import MAX_PROGRAMS
 
 NOT_ZEROED = "the gradients of an earlier update were not zeroed; call optimizer.zero_grad() in every update"
+TOO_MANY_PROGRAMS = f"a task has at most {MAX_PROGRAMS} programs, and this update needs another, since {{}}"
 NO_BACKWARD = (
     "optimizer.step() found gradients that no backward() of the model's loss has left. Call backward() on a loss that "
     "the model computes in this thread, without TorchScript, and assign no gradients"
@@ -88,7 +90,7 @@ class Updates:
                 raise fault
             self._drop_pending()
         elif not self._pending and not self.gradients.are_zero():
-            raise Fault(NOT_ZEROED)
+            self.gradients.fault = Fault(NOT_ZEROED, find_line())
         if (self._pending or self._dropped) and (fault := self.held.find_logged_fault()):
             raise fault  # a loop without optimizer.step() would otherwise learn that only at its end
         if self._has_clipped:
@@ -144,20 +146,22 @@ class Updates:
             raise Fault(NO_BACKWARD)
         steps = self.training.steps
         self._playbacks = [one.lay_out(steps + index, self._trained_ids) for index, one in enumerate(self._pending)]
-        if fault := self.gradients.hook_fault or self.gradients.find_fault():
+        if fault := self.gradients.fault or self.gradients.find_fault():
             raise fault
         self.held.validate()
         if not math.isfinite(sum(one.value for one in self._pending)):
             raise Fault(DIVERGED.format("the loss"))
 
+        batches = [self._batches.build(playback, self._clip_norm) for playback in self._playbacks]
         with self._hiding_hooks():
-            for position, playback in enumerate(self._playbacks):
-                batch = self._batches.build(playback, self._clip_norm)
+            for batch in batches if len(batches) > 1 else ():  # they may give different parameters a gradient
+                self.training.prepare(batch, len(batches))
+            for position, (batch, playback) in enumerate(zip(batches, self._playbacks, strict=True)):
                 try:
-                    metrics = self.training.step(batch, position, len(self._playbacks))
-                except TooManyPrograms as error:
+                    metrics = self.training.step(batch, position, len(batches))
+                except TooManyPrograms:
                     fault = self._batches.explain_variety(playback)
-                    raise Fault(f"it needs too many programs, since {fault}. {error}", fault.line) from None
+                    raise Fault(TOO_MANY_PROGRAMS.format(fault), fault.line) from None
         self._exact_loss = metrics["loss"].item()
         return True
 
@@ -179,7 +183,7 @@ class Updates:
         for one in self._pending:
             self._dropped = (one if self._dropped is None else self._dropped.join(one)).without_losses()
         self._pending, self._clip_norm, self._has_clipped = [], None, False
-        self.gradients.hook_fault = None
+        self.gradients.fault = None
 
     def _rebind_buffers(self, tape: Tape) -> dict[str, Operand]:
         """Return the buffers that layers have replaced by tensors which the tape has computed."""
