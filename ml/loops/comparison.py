@@ -16,10 +16,10 @@ from collections.abc import Iterable, Mapping, Sequence
 import numpy as np
 
 from solvent.ml.live.mirrors import MODEL
+from solvent.ml.loops.edits import Arrays
 from solvent.ml.loops.errors import Fault
 from solvent.ml.loops.reference import LOSS, Noise, Reference
 
-Arrays = Mapping[str, np.ndarray]
 ROUNDING = 2.0**-23
 BUDGET = 1e-3
 """The sum of a tensor's gaps that nothing has explained. A gap is a share of the tensor's movement in its update."""
@@ -49,6 +49,8 @@ class Comparison:
         """The number of updates that were repeated."""
         self.most_trials = 0
         """The most repetitions with noise that one gap needed. After `EXACT_TRIALS`, the update is refused."""
+        self.is_due = True
+        """Whether to repeat the next update in any case."""
         self._sums: defaultdict[str, float] = defaultdict(float)
         self._usual: defaultdict[str, float] = defaultdict(float)
         self._explained: dict[str, float] = {}
@@ -68,10 +70,11 @@ class Comparison:
             gaps[name] = self._compute_gap(array, exact[name], movements[name])
             self._sums[name] += max(gaps[name] - self._usual[name], 0.0)
             self._usual[name] *= USUAL_DECAY
-        if self.repeats and max(self._sums.values()) <= BUDGET:
+        if not self.is_due and max(self._sums.values()) <= BUDGET:
             return
 
         self.repeats += 1
+        self.is_due = False
         self._explain(own, exact, movements, reference)
         self._sums.clear()
         for name, gap in gaps.items():

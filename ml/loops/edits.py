@@ -33,26 +33,34 @@ EDITED_GRADIENT = (
     "trained parameters may change gradients"
 )
 HOOK = "a hook has changed the gradient of {}. A hook may only read gradients"
+Arrays = Mapping[str, np.ndarray]
 Counters = dict[tuple[str, str], Any]
 """The numbers of an optimizer's state, such as ``step``, by a parameter's name in the state and their own."""
 
 
 def as_array(tensor: Tensor) -> np.ndarray:
     """Return a view of a tensor's memory."""
-    return tensor.detach().numpy()
+    return tensor.numpy(force=True)
+
+
+def copy_array(array: np.ndarray) -> np.ndarray:
+    """Return a copy with the same layout. Its memory is a ``bytearray`` if it can be, which compares fastest."""
+    if not array.flags.c_contiguous:
+        return array.copy("K")
+    return np.ndarray(array.shape, array.dtype, bytearray(array.data))
 
 
 def is_same(one: np.ndarray | None, other: np.ndarray | None) -> bool:
-    """Return whether two arrays have equal values, or are both missing."""
+    """Return whether two arrays have equal values, or are both missing. The ``other`` may be from `copy_array`."""
     if one is None or other is None:
         return one is other
-    return np.array_equal(one, other) or np.array_equal(one, other, equal_nan=True)
+    is_alike = type(other.base) is bytearray and one.shape == other.shape and one.flags.c_contiguous
+    return (is_alike and other.base == one.data) or np.array_equal(one, other, equal_nan=True)
 
 
 def get_storage(tensor: Tensor | None) -> int | None:
     """Return what identifies the memory of a tensor and of its views."""
-    is_plain = tensor is not None and torch._C._has_storage(tensor)
-    return tensor.untyped_storage()._cdata if tensor is not None and is_plain else None
+    return torch._C._storage_address(tensor) if tensor is not None and torch._C._has_storage(tensor) else None
 
 
 class WriteLog:
@@ -72,7 +80,7 @@ class WriteLog:
 
     def find(self, tensor: Tensor | None) -> Line | None:
         """Return the line that changed a tensor's values, if it is known."""
-        return self.lines.get(("data", id(tensor))) or (None if tensor is None else self.lines.get(get_storage(tensor)))
+        return None if tensor is None else self.lines.get(("data", id(tensor))) or self.lines.get(get_storage(tensor))
 
 
 class HeldState:
@@ -84,7 +92,7 @@ class HeldState:
         self.log = log
         self.parameters: dict[str, Tensor] = {MODEL + name: one for name, one in model.named_parameters()}
         mirrors = list_mirrors(model, optimizer)
-        self.arrays = {name: as_array(tensor).copy("K") for name, tensor in mirrors.items()}
+        self.arrays = {name: copy_array(as_array(tensor)) for name, tensor in mirrors.items()}
         self.counters = self._read_counters(mirrors)
         self._moved: dict[str, np.ndarray] = {}
         """The buffers as this update's passes have left them."""
@@ -101,9 +109,8 @@ class HeldState:
         written = ((name, tensor) for name, tensor in self.parameters.items() if self.log.find(tensor))
         return next(filter(None, (self.find_fault(name, tensor) for name, tensor in written)), None)
 
-    def validate(self) -> None:
+    def validate(self, mirrors: Mapping[str, Tensor]) -> None:
         """Raise `Fault` if anything is not as it was left."""
-        mirrors = list_mirrors(self.model, self.optimizer)
         for name, parameter in self.parameters.items():
             if mirrors.get(name) is not parameter:
                 raise Fault(f"the loop has replaced or removed the weight {name.removeprefix(MODEL)} of the model")
@@ -117,19 +124,24 @@ class HeldState:
                 line = self.log.find(value) if isinstance(value, Tensor) else None
                 raise Fault(EDITED_STATE.format(f"{name.removeprefix(MODEL)} ({key})"), line)
 
+    def has_other_moments(self, mirrors: Mapping[str, Tensor]) -> bool:
+        """Return whether the optimizer has created or replaced any state since ``mirrors`` were listed."""
+        mirrored = set(map(id, mirrors.values()))
+        values = (value for state in self.optimizer.state.values() for value in state.values() if value is not None)
+        return sum(id(value) not in mirrored for value in values) != len(self.counters)
+
     def note_moved(self, buffers: Mapping[str, Tensor]) -> None:
         """Note the values that a pass has given to buffers."""
-        self._moved |= {name: as_array(tensor).copy() for name, tensor in buffers.items()}
+        self._moved |= {name: copy_array(as_array(tensor)) for name, tensor in buffers.items()}
 
-    def overwrite(self, mirrors: Mapping[str, Tensor], names: Iterable[str], exact: Mapping[str, np.ndarray]) -> None:
-        """End an update: give the tensors of these ``names``, and their copies, the exact values."""
-        for name in names:
-            array = as_array(mirrors[name])
+    def overwrite(self, mirrors: Mapping[str, Tensor], changed: Arrays, exact: Arrays) -> None:
+        """End an update: give the views of the ``changed`` tensors, and their copies, the exact values."""
+        for name, array in changed.items():
             np.copyto(array, exact[name], casting="unsafe")
             if name in self.arrays:
                 np.copyto(self.arrays[name], array)
             else:
-                self.arrays[name] = array.copy("K")
+                self.arrays[name] = copy_array(array)
         self.counters = self._read_counters(mirrors)
         self._moved = {}
 
@@ -139,7 +151,7 @@ class HeldState:
             (name, key): value.tolist() if isinstance(value, Tensor) else value
             for name, parameter in self.parameters.items()
             for key, value in self.optimizer.state.get(parameter, {}).items()
-            if id(value) not in mirrored
+            if value is not None and id(value) not in mirrored
         }
 
 
@@ -160,7 +172,7 @@ class HeldGradients:
             self.log.lines.pop(("grad", id(parameter)), None)
             if (gradient := _read_gradient(parameter)) is not None:
                 self.log.lines.pop(get_storage(parameter.grad), None)
-                self._arrays[name] = earlier[name] if name in earlier else np.empty_like(gradient)
+                self._arrays[name] = earlier[name] if name in earlier else copy_array(gradient)
                 np.copyto(self._arrays[name], gradient)
 
     def find_fault(self) -> Fault | None:

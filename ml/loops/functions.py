@@ -42,6 +42,7 @@ NORMALIZATIONS = frozenset({"batch_norm", "instance_norm"})
 CONSTRUCTORS = frozenset({"tensor", "as_tensor", "asarray", "new_tensor"})
 UNINITIALIZED = frozenset({"empty", "empty_like", "new_empty"})
 PLAIN = frozenset({int, float, bool, str, type(None), type(...), range, torch.dtype, torch.device})
+SEQUENCES, ARRAYS = (tuple, list), (Tensor, np.ndarray)
 SLOT = object()
 """The place of a tensor in frozen arguments."""
 
@@ -56,7 +57,7 @@ class Function:
     owner: Any
     """The module or class that has it, in which the tracer may replace it; else None."""
     is_read: bool
-    """Whether it computes no tensor."""
+    """Whether it computes no tensor, and needs no watching."""
     is_write: bool
     """Whether it always changes its first argument."""
     is_sampler: bool
@@ -96,7 +97,8 @@ def describe(original: Callable[..., Any]) -> Function:
     if full_name in ("__get__", "__set__"):
         attribute = getattr(original.__self__, "__name__", "")  # type: ignore[attr-defined]
         is_write = full_name == "__set__"
-        return Function(original, attribute, None, not is_write and attribute not in VIEWS, is_write, False, False)
+        is_read = not is_write and attribute not in VIEWS and attribute != "grad_fn"  # which may be given a hook
+        return Function(original, attribute, None, is_read, is_write, False, False)
     name = full_name.strip("_").removeprefix("foreach_")
     owner = next((one for one in (functional, torch, Tensor) if getattr(one, full_name, None) is original), None)
     is_write = full_name in WRITING_OPERATORS or (full_name.endswith("_") and not full_name.endswith("__"))
@@ -109,11 +111,11 @@ def list_tensors(values: Any) -> list[Tensor]:
     if isinstance(values, Tensor):
         return [values]
     found = []
-    if isinstance(values, tuple | list):
+    if isinstance(values, SEQUENCES):
         for value in values:
             if isinstance(value, Tensor):
                 found.append(value)
-            elif isinstance(value, tuple | list):
+            elif isinstance(value, SEQUENCES):
                 found += list_tensors(value)
     return found
 
@@ -122,13 +124,13 @@ def freeze(value: Any, tensors: list[Tensor]) -> Any:
     """Return arguments as nested tuples, each led by its type. Tensors and arrays are moved to ``tensors``."""
     if type(value) in PLAIN:
         return value
-    if isinstance(value, Tensor | np.ndarray):
-        tensors.append(value if isinstance(value, Tensor) else torch.from_numpy(value.copy()))
-        return SLOT
-    if isinstance(value, tuple | list):
+    if isinstance(value, SEQUENCES):
         return (tuple if isinstance(value, tuple) else list, *[freeze(item, tensors) for item in value])
     if isinstance(value, dict):
-        return (dict, *[freeze(item, tensors) for item in value.items()])
+        return (dict, *[(tuple, key, freeze(item, tensors)) for key, item in value.items()])
+    if isinstance(value, ARRAYS):
+        tensors.append(torch.from_numpy(value.copy()) if isinstance(value, np.ndarray) else value)
+        return SLOT
     if isinstance(value, slice):
         return (slice, *[freeze(item, tensors) for item in (value.start, value.stop, value.step)])
     if isinstance(value, np.generic):

@@ -16,6 +16,7 @@ from torch import Tensor, nn
 
 from solvent.ml.live.interface import LiveBatch
 from solvent.ml.live.mirrors import MODEL, list_mirrors
+from solvent.ml.loops.edits import as_array
 from solvent.ml.loops.errors import Fault, Line
 from solvent.ml.loops.functions import Function, list_tensors, thaw
 from solvent.ml.loops.masks import Masks, Streams
@@ -309,4 +310,4 @@ def _as_constant(data: Data) -> Tensor | float:
 def _as_array(data: Data) -> np.ndarray:
     if not isinstance(data.value, Tensor):
         return np.array(data.value, np.float32)
-    return (data.value.float() if data.value.is_floating_point() else data.value).numpy()
+    return as_array(data.value.float() if data.value.is_floating_point() else data.value)

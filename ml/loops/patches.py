@@ -35,7 +35,7 @@ class Observer(Protocol):
     def on_function(self, function: Function, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Run one of PyTorch's functions."""
 
-    def on_module(self, call: Original, module: nn.Module, /, *args: Any, **kwargs: Any) -> Any:
+    def on_module(self, call: Original, module: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Run a module."""
 
     def on_clipping(self, clip: Original, parameters: Any, max_norm: float, total_norm: Tensor, *args: Any) -> None:
@@ -127,6 +127,12 @@ def watching(watch: Watch) -> Iterator[None]:
 
 @contextmanager
 def _patching() -> Iterator[None]:
+    call: Original = nn.Module._call_impl
+
+    def call_module(module: nn.Module, /, *args: Any, **kwargs: Any) -> Any:
+        watch = _THREAD.watch
+        return call(module, *args, **kwargs) if watch is None else watch.observer.on_module(call, module, args, kwargs)
+
     def unseen(watch: Watch, original: Original, /, *args: Any, **kwargs: Any) -> Any:
         return watch.run_unseen(original, *args, **kwargs)
 
@@ -138,13 +144,11 @@ def _patching() -> Iterator[None]:
         return watch.run_unseen(watch.observer.on_clipping, original, *args)
 
     replacements: list[tuple[Any, str, Callable[..., Any]]] = [
-        (nn.Module, "_call_impl", lambda watch, /, *args, **kwargs: watch.observer.on_module(*args, **kwargs)),
         (nn.Module, "state_dict", read_state),
         (clip_grad, "_clip_grads_with_norm_", clip),  # the loop may have imported `clip_grad_norm_` by name
         (clip_grad, "_get_total_norm", unseen),
         (DataLoader, "_get_iterator", unseen),  # or forked workers would be watched
         (_BaseDataLoaderIter, "__next__", unseen),
-        (functional, "handle_torch_function", lambda _, __, /, *args, **kwargs: dispatch_with_weight(*args, **kwargs)),
         (checkpoint, RECOMPUTATION, lambda *_, **__: iter((None,))),  # it would draw other masks
         (GradScaler, "scale", lambda _, __, ___, outputs: outputs),
         (GradScaler, "unscale_", lambda *_, **__: None),
@@ -154,6 +158,8 @@ def _patching() -> Iterator[None]:
     with ExitStack() as stack:
         for owner, name, replacement in replacements:
             stack.enter_context(assigning(owner, **{name: _only_if_watched(getattr(owner, name), replacement)}))
+        stack.enter_context(assigning(nn.Module, _call_impl=call_module))
+        stack.enter_context(assigning(functional, handle_torch_function=dispatch_with_weight))
         stack.enter_context(assigning(_SingleLevelFunction, apply=classmethod(_apply)))
         stack.enter_context(torch.compiler.set_stance("force_eager"))
         yield

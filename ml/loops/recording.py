@@ -94,7 +94,7 @@ class Recording:
 
     # -- The loop's events ------------------------------------------------------------------------------------------
 
-    def on_module(self, call: Original, module: nn.Module, /, *args: Any, **kwargs: Any) -> Any:
+    def on_module(self, call: Original, module: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Run a module. The calls within the model are all taped, unless it runs without gradients."""
         tape = self._tape
         if tape.depth or id(module) not in self._modules:
@@ -114,6 +114,10 @@ class Recording:
         """Run one of PyTorch's functions."""
         if function.name == "backward":
             return self._on_backward(function, args, kwargs)
+        if function.name == "grad_fn":  # as for a module's backward hook, whose result no wrapper sees
+            if self.updates is not None and self._tape.is_trained(args[0]):
+                self.updates.comparison.is_due = True
+            return function.original(*args)
         if function.name == "register_hook":
             tensor, hook = args
             if self.updates is not None and self._tape.is_trained(tensor) and not tensor.is_leaf:
@@ -121,10 +125,11 @@ class Recording:
             return function.original(tensor, hook)
         self._end_autocast()
         targets = function.list_targets(args, kwargs)
-        if self._tape.wants(function, args, kwargs, targets):
-            return self._tape.run(function, args, kwargs, targets)
-        if targets:
+        is_taped = self._tape.wants(function, args, kwargs, targets)
+        if targets and (not is_taped or not self._weights.isdisjoint(map(get_storage, targets))):
             self._log.note(function, targets)
+        if is_taped:
+            return self._tape.run(function, args, kwargs, targets)
         if self._averaging is None and function.name in AVERAGING:
             operands = list_tensors(args[1:] if targets else args)
             if not self._weights.isdisjoint(map(get_storage, operands)):
@@ -263,7 +268,8 @@ class Recording:
         if last := self.training.find_update():
             return last
         if updates.changed_buffers and not any(updates.held.find_fault(*entry) for entry in own.items()):
-            updates.held.overwrite(own, updates.changed_buffers, self.training.state())
+            changed = {name: as_array(own[name]) for name in updates.changed_buffers}
+            updates.held.overwrite(own, changed, self.training.state())
             print_line(LEFT_OVER)
             return updates.count
         kind = "weight" if name in updates.held.parameters else "buffer"

@@ -199,11 +199,8 @@ class Tape:
             memory.write = call
             memory.is_trained |= is_trained and target.requires_grad
         for place, output in enumerate(list_tensors(result)):
-            if id(output) not in self.names and not any(output is target for target in targets):
-                shared = (
-                    entry.memory for tensor, entry in zip(tensors, entries, strict=True) if _alias(output, tensor)
-                )
-                memory = next(shared, None) or _Memory(is_trained and output.requires_grad)
+            if id(output) not in self.names and id(output) not in map(id, targets):
+                memory = _find_shared(output, tensors, entries) or _Memory(is_trained and output.requires_grad)
                 self._enter(output, Result(call, place), memory)
         return result
 
@@ -296,8 +293,12 @@ class Tape:
         return result
 
 
-def _alias(one: Tensor, other: Tensor) -> bool:
-    return bool(torch._C._is_alias_of(one, other))  # type: ignore[attr-defined]
+def _find_shared(output: Tensor, tensors: list[Tensor], entries: list[_Entry]) -> _Memory | None:
+    """Return the memory of the operand of which a result is a view, if any."""
+    for tensor, entry in zip(tensors, entries, strict=True):
+        if torch._C._is_alias_of(output, tensor):
+            return entry.memory
+    return None
 
 
 def _is_outdated(source: Data | Own | Result | Fault, tensor: Tensor) -> bool:

@@ -70,6 +70,7 @@ class Updates:
         self._has_clipped = False
         """Whether the clipping has changed the gradients."""
         self._playbacks: list[Playback] = []
+        self._mirrors: dict[str, Tensor] = {}
         self._exact_loss = 0.0
 
     @property
@@ -148,7 +149,8 @@ class Updates:
         self._playbacks = [one.lay_out(steps + index, self._trained_ids) for index, one in enumerate(self._pending)]
         if fault := self.gradients.fault or self.gradients.find_fault():
             raise fault
-        self.held.validate()
+        self._mirrors = list_mirrors(self.model, self.optimizer)
+        self.held.validate(self._mirrors)
         if not math.isfinite(sum(one.value for one in self._pending)):
             raise Fault(DIVERGED.format("the loss"))
 
@@ -167,15 +169,17 @@ class Updates:
 
     def end_step(self) -> None:
         """Compare PyTorch's update with the exact one, and replace it."""
-        mirrors, exact = list_mirrors(self.model, self.optimizer), self.training.state()
+        mirrors, exact = self._mirrors, self.training.state()
+        if self.held.has_other_moments(mirrors):
+            mirrors = list_mirrors(self.model, self.optimizer)
         changing = self.trained.keys() | self.changed_buffers
         names = [name for name in mirrors if name in changing or (name in exact and not name.startswith(MODEL))]
-        own = {name: as_array(mirrors[name]) for name in names}
-        own[LOSS] = np.array(sum(one.value for one in self._pending), np.float32)
+        changed = {name: as_array(mirrors[name]) for name in names}
+        own = changed | {LOSS: np.array(sum(one.value for one in self._pending), np.float32)}
         reference = Reference(self.held, mirrors, self.trained, self._playbacks, self._clip_norm, self.streams)
         self.comparison.validate(own, {**exact, LOSS: np.array(self._exact_loss, np.float32)}, reference)
 
-        self.held.overwrite(mirrors, names, exact)
+        self.held.overwrite(mirrors, changed, exact)
         self.count += 1
         self._pending, self._playbacks, self._clip_norm, self._has_clipped = [], [], None, False
 
