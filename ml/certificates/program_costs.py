@@ -28,11 +28,29 @@ SMALL_BYTES = 2**27
 """A program within these two is run beside any other."""
 SMALL_STEPS = 2**18
 """The steps whose learning rates the compiler computes in about a second."""
+OF_THE_BATCH = "num_items_in_batch"
+"""The field of a recording that says something of its whole batch."""
 
 
 def count_rows(program: CheckedProgram) -> int:
     """Return the samples that one step reads."""
     return next((source.shape[0] for source in program.program.inputs if source.kind == "batch"), 0)
+
+
+def count_read_rows(program: CheckedProgram, batch_size: int) -> int:
+    """Return how many of a batch's first rows a step program may read. That of a short batch slices them out."""
+    sources = enumerate(program.program.inputs)
+    batches = {value for value, source in sources if source.kind == "batch" and source.name != OF_THE_BATCH}
+    most = 0
+    for node in program.program.nodes:
+        for value in batches.intersection(node.inputs):
+            if node.op != "strided":
+                return batch_size
+            offset, *rest = node.attributes
+            shape, strides = rest[: len(rest) // 2], rest[len(rest) // 2 :]
+            last = offset + sum((size - 1) * max(stride, 0) for size, stride in zip(shape, strides, strict=True))
+            most = max(most, last * batch_size // program.values[value].elements + 1)
+    return most or batch_size
 
 
 def measure_memory(program: CheckedProgram, state_copies: int) -> int:

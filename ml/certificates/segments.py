@@ -13,8 +13,7 @@ from solvent.certificates.validation import validate_programs
 from solvent.formats.rollouts import FOREIGN_TOKENS
 from solvent.machine.resources import available_memory
 from solvent.machine.sizes import format_size
-from solvent.ml.certificates.diff.samples import count_read_rows
-from solvent.ml.certificates.program_costs import count_rows, measure_lent, measure_memory
+from solvent.ml.certificates.program_costs import count_read_rows, count_rows, measure_lent, measure_memory
 from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.progress import stage

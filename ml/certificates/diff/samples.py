@@ -9,14 +9,13 @@ from typing import NamedTuple
 
 import numpy as np
 
+from solvent.ml.certificates.program_costs import OF_THE_BATCH
 from solvent.ml.training.job import epoch_order
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import RECORDED_ORDER
-from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import DataSource
 
 TOKENS, LABELS, POSITIONS = "input_ids", "labels", "position_ids"
-OF_THE_BATCH = "num_items_in_batch"
 IGNORED = -100
 """The label of a token, or of a row that only fills a batch, which the loss leaves out."""
 
@@ -37,22 +36,6 @@ def is_packed(data: DataSource) -> bool:
     """Return whether each batch is one row with several sequences."""
     names = {field.name for field in data.fields}
     return data.order_seed == RECORDED_ORDER and data.batch_size == 1 and {TOKENS, LABELS, POSITIONS} <= names
-
-
-def count_read_rows(program: CheckedProgram, batch_size: int) -> int:
-    """Return how many of a batch's first rows a step program may read. That of a short batch slices them out."""
-    sources = enumerate(program.program.inputs)
-    batches = {value for value, source in sources if source.kind == "batch" and source.name != OF_THE_BATCH}
-    most = 0
-    for node in program.program.nodes:
-        for value in batches.intersection(node.inputs):
-            if node.op != "strided":
-                return batch_size
-            offset, *rest = node.attributes
-            shape, strides = rest[: len(rest) // 2], rest[len(rest) // 2 :]
-            last = offset + sum((size - 1) * max(stride, 0) for size, stride in zip(shape, strides, strict=True))
-            most = max(most, last * batch_size // program.values[value].elements + 1)
-    return most or batch_size
 
 
 def list_samples(data: DataSource, rows: Tensors, read_rows: Sequence[int]) -> list[Sample]:

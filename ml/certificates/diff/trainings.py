@@ -16,9 +16,10 @@ from solvent.certificates.standings import continues_training
 from solvent.certificates.steps import accumulates
 from solvent.certificates.validation import check_untrusted
 from solvent.certificates.weights import Leaf
-from solvent.ml.certificates.diff.samples import Sample, count_read_rows, list_samples
+from solvent.ml.certificates.diff.samples import Sample, list_samples
 from solvent.ml.certificates.diff.settings import Settings
 from solvent.ml.certificates.parts import cut_inputs_of, is_cut
+from solvent.ml.certificates.program_costs import count_read_rows
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Inputs
 from solvent.ml.training.saved_models import input_files
