@@ -36,7 +36,6 @@ from solvent.ml.workloads.storage import InMemoryStartBundle, cut_samples, deal_
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets.proofs.lineage import MAXIMUM_ORIGINS
 from solvent.runtime.vm.check import MAX_INPUTS, check_program
-from solvent.runtime.vm.plan import unpack_steps
 from solvent.runtime.vm.program import Program
 
 Ends = Mapping[int, Tensors]
@@ -153,8 +152,8 @@ class RoundSchedule:
                 "the model depends on the batch size, so it cannot warm up on one solver: merge by mean"
             )
         full_batch = self.undivided.record
-        train = unpack_steps(full_batch.train).programs[0]  # it draws its own batches, so none is short
-        return Bundle(self.whole.folder, replace(self.whole.record, train=train, batch_size=full_batch.batch_size))
+        record = replace(self.whole.record, train=full_batch.train, batch_size=full_batch.batch_size)
+        return Bundle(self.whole.folder, record)
 
     def steps_of(self, number: int) -> tuple[int, int]:
         """Return the first and last step of a round. Rounds count from 0."""

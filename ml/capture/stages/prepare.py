@@ -37,6 +37,7 @@ from solvent.ml.samples.sample_fields import describe_even_split
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.differences import Difference, Kind
+from solvent.ml.training.program_limit import ProgramLimit, get_program_limit
 from solvent.runtime.errors import SolventError
 
 NO_SHARDS = (
@@ -91,7 +92,8 @@ def preparing(config: TrainingConfig, shards: int) -> Iterator[Compilation]:
     batch_size = -(-config.batch_size // shards)
     padding, batches_note = describe_batches(config.arrangement, config.train)
     batch_refusals = config.arrangement.refusals if config.arrangement else ()
-    if config.arrangement and shards > 1:
+    is_for_shards = shards > 1 or get_program_limit() is ProgramLimit.SHARDS  # their warm-up is compiled undivided
+    if config.arrangement and is_for_shards:
         if isinstance(loss, BatchObjective):
             raise TaskFileError(NO_SHARDS)
         batches_note = describe_shards(config.arrangement)

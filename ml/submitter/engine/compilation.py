@@ -50,7 +50,7 @@ def make_compiler(
     def compile_for_network(folder: Path, shards: int, overrides: Sequence[str]) -> Bundle:
         cache_limit = read_limit()  # an invalid limit is reported before the long compilation
         limit = get_program_limit()
-        if limit is not ProgramLimit.SHARDS:  # their warm-up is compiled undivided, and runs only its first program
+        if limit is not ProgramLimit.SHARDS:  # their warm-up is compiled undivided, but draws its batches as they do
             limit = patiently(client, partial(choose_limit, client, request))
         with limiting_programs(limit):
             compiled = compile_source(folder, shards, overrides)

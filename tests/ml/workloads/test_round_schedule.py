@@ -38,6 +38,16 @@ def build():
     model = nn.Sequential(nn.Linear(6, 8), nn.BatchNorm1d(8), nn.ReLU(), nn.Linear(8, 2))
     return model, nn.CrossEntropyLoss(), optim.Adam(model.parameters(), lr=0.05)
 """
+RECORDED = """
+import torch
+from torch import nn, optim
+from torch.utils.data import DataLoader, TensorDataset
+X = torch.arange(129.0).view(43, 3).sin()
+EPOCHS, DATA = 1, DataLoader(TensorDataset(X, -X), 16)
+def build():
+    model = nn.Sequential(nn.{layer}(3), nn.Linear(3, 3))
+    return model, nn.MSELoss(), optim.Adam(model.parameters(), lr=0.05)
+"""
 
 
 def compile_file(file: Path, folder: Path, steps: int | None = None, shards: int = 1) -> Bundle:
@@ -125,6 +135,19 @@ def test_one_trainer_begins_with_whole_batches_where_merges_have_momentum(
     assert (shared.batch_size, shared.samples, shared.steps) == (5, 20, 19)
     assert [course.steps_of(number) for number in course.scheme.numbers] == [(0, 2), (2, 21), (21, 40)]
     assert [first[shard]["model.1.num_batches_tracked"] for shard in range(2)] == [21, 21]
+
+
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["Identity"])
+@pytest.mark.parametrize("layer", ["Identity", "BatchNorm1d"])  # the short batch is filled, or keeps its rows
+def test_one_trainer_begins_on_the_rows_of_a_recorded_loader_as_shards_do(layer: str, tmp_path: Path) -> None:
+    file = tmp_path / "model.py"
+    file.write_text(RECORDED.format(layer=layer))
+    course = schedule_rounds(lambda target, shards: compile_file(file, target, shards=shards), tmp_path, 2, 1)
+    begun = course.bundle(0, 0)
+    assert (course.scheme.alone, begun.record.batch_size, course.whole.record.samples) == (1, 16, 43)
+    start = train(begun)
+    assert compute_state_root(train(course.bundle(1, 0, {0: start}))) != compute_state_root(start)
 
 
 @pytest.mark.extended
