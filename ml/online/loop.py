@@ -110,6 +110,8 @@ class OnlineLoop:
             patches.enter_context(surrounding(handler, "on_train_begin", functools.partial(self._beginning, hooks)))
             for event in WITH_GRADIENTS:
                 patches.enter_context(surrounding(handler, event, lambda: guard.refusing_gradients(self._model)))
+            for method in ("_load_from_checkpoint", "_load_best_model"):
+                patches.enter_context(surrounding(trainer, method, functools.partial(_keeping_dtypes, self._model)))
             if self._keywords.get(hugging_face.RESUME):
                 patches.enter_context(skipping_idle_update(trainer))
             if self._options.is_reader:
@@ -269,6 +271,17 @@ def _in_plain_float32(trainer: Any) -> Iterator[None]:
         hugging_face.ignoring_liger(trainer),
     ):
         yield
+
+
+@contextmanager
+def _keeping_dtypes(model: nn.Module) -> Iterator[None]:
+    """Narrow the adapters that PEFT widens as it loads them, if no value changes. Their state is found by rounding."""
+    dtypes = {parameter: parameter.dtype for parameter in model.parameters()}
+    yield
+    narrow = {parameter: parameter.data.to(dtype) for parameter, dtype in dtypes.items() if parameter.dtype != dtype}
+    if all(torch.equal(values.to(parameter.dtype), parameter.data) for parameter, values in narrow.items()):
+        for parameter, values in narrow.items():
+            parameter.data = values
 
 
 @contextmanager

@@ -241,7 +241,18 @@ def compile_into(
         # The source may be an earlier task's folder, whose note and fingerprint do not describe this run.
         copy_bundle(bundle, folder, ignored=("note.json", "fingerprint.json"))
         write_atomically(folder / training.bundle.RECORD_FILE, encode(bundle.record))
-    return training.bundle.Bundle.open(folder)
+    return _with_all_samples(training.bundle.Bundle.open(folder))
+
+
+def _with_all_samples(bundle: Bundle) -> Bundle:
+    """Write out the rows that a recording has stored only once. Workers read a plain file."""
+    from solvent.ml.training.datasets.repeated_rows import RepeatedRows, write_all_samples  # it needs NumPy
+
+    samples = bundle.map_samples() if bundle.data_file.exists() else {}
+    if not any(isinstance(column, RepeatedRows) for column in samples.values()):
+        return bundle
+    write_all_samples(bundle.data_file, samples)
+    return training.bundle.Bundle.open(bundle.folder)
 
 
 def settle_folder(compiled: Bundle, chosen: Bundle) -> None:
