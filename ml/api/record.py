@@ -36,7 +36,8 @@ def record(
     written when the block ends, for the update whose weights the model then has, such as the best one.
 
     Dropout and other draws within the model get other random numbers than PyTorch's own, which follow from the seed of
-    ``torch.manual_seed``. Autocast, ``GradScaler``, ``torch.compile`` and gradient checkpointing are switched off.
+    ``torch.manual_seed``. Autocast, ``GradScaler``, ``torch.compile`` and gradient checkpointing are switched off,
+    and Muon computes in float32.
 
     If the loop raises an error or is interrupted, its updates are certified in a folder beside ``certify``.
     If it saves the model's and the optimizer's ``state_dict()``, a later run that loads both on this machine
@@ -85,6 +86,8 @@ def _validate_objects(model: Any, optimizer: Any) -> None:
         raise InvalidRequest(f"solvent.record takes (model, optimizer); it got a {type(model).__name__} as the model")
     if not isinstance(optimizer, torch.optim.Optimizer):
         raise InvalidRequest(NO_OPTIMIZER.format("None" if optimizer is None else f"a {type(optimizer).__name__}"))
+    if any(isinstance(module, torch.jit.ScriptModule) for module in model.modules()):
+        raise InvalidRequest("solvent.record cannot see what TorchScript computes: pass the model as it was before")
     for name, tensor in (*model.named_parameters(), *model.named_buffers()):
         if torch.nn.parameter.is_lazy(tensor):
             raise InvalidRequest(f"{name} has no shape yet: run one batch through the model before solvent.record")

@@ -17,7 +17,7 @@ import numpy as np
 
 from solvent.ml.live.mirrors import MODEL
 from solvent.ml.loops.edits import Arrays
-from solvent.ml.loops.errors import Fault
+from solvent.ml.loops.errors import Edit, Fault
 from solvent.ml.loops.reference import LOSS, Noise, Reference
 
 ROUNDING = 2.0**-23
@@ -105,7 +105,7 @@ class Comparison:
                     return
             shares = {name: distances[name] / (_finite(movements[name]) or distances[name]) for name in unexplained}
             worst = max(shares, key=shares.__getitem__)
-            raise Fault(cause.format(_describe(worst), shares[worst]))
+            raise Edit(cause.format(_describe(worst), shares[worst]))
 
         validate(repeated, LOOP_TOLERANCE, [Noise(seed, ROUNDING) for seed in range(LOOP_TRIALS)], OTHER_THAN_TAPE)
         validate(exact, EXACT_TOLERANCE, list(self._list_noises()), OTHER_THAN_EXACT)

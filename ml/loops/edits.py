@@ -15,10 +15,11 @@ import torch
 from torch import Tensor, nn
 
 from solvent.ml.live.mirrors import MODEL, list_mirrors
-from solvent.ml.loops.errors import Fault, Line, find_line
-from solvent.ml.loops.functions import Function
+from solvent.ml.loops.errors import Edit, Fault, Line, find_line
 
 MAX_WRITES = 100_000
+LOADED_STATE = "load_state_dict"
+"""In the log, the key of the line that has loaded the optimizer's state."""
 EDITED_WEIGHT = (
     "the loop has changed the weight {} outside optimizer.step(), as an update by hand, a second optimizer or a "
     "rollback does. Only one optimizer from torch.optim may change the weights"
@@ -54,13 +55,14 @@ def is_same(one: np.ndarray | None, other: np.ndarray | None) -> bool:
     """Return whether two arrays have equal values, or are both missing. The ``other`` may be from `copy_array`."""
     if one is None or other is None:
         return one is other
-    is_alike = type(other.base) is bytearray and one.shape == other.shape and one.flags.c_contiguous
-    return (is_alike and other.base == one.data) or np.array_equal(one, other, equal_nan=True)
+    memory: object = other.base
+    is_alike = type(memory) is bytearray and one.shape == other.shape and one.flags.c_contiguous
+    return (is_alike and memory == one.data) or np.array_equal(one, other, equal_nan=True)
 
 
 def get_storage(tensor: Tensor | None) -> int | None:
     """Return what identifies the memory of a tensor and of its views."""
-    return torch._C._storage_address(tensor) if tensor is not None and torch._C._has_storage(tensor) else None
+    return tensor.untyped_storage()._cdata if tensor is not None and torch._C._has_storage(tensor) else None
 
 
 class WriteLog:
@@ -69,14 +71,14 @@ class WriteLog:
     def __init__(self) -> None:
         self.lines: dict[Hashable, Line] = {}
 
-    def note(self, function: Function, targets: Iterable[Tensor]) -> None:
-        """Note the running call."""
+    def note(self, targets: Iterable[Tensor], name: str = "") -> None:
+        """Note that the running call of a function, or assignment of an attribute, of this ``name`` writes."""
         if len(self.lines) > MAX_WRITES:
             self.lines.clear()
         line = find_line()
-        is_assignment = function.name in ("data", "grad", "requires_grad")
+        is_assignment = name in ("data", "grad", "requires_grad")
         for target in targets:
-            self.lines[(function.name, id(target)) if is_assignment else get_storage(target)] = line
+            self.lines[(name, id(target)) if is_assignment else get_storage(target)] = line
 
     def find(self, tensor: Tensor | None) -> Line | None:
         """Return the line that changed a tensor's values, if it is known."""
@@ -102,7 +104,8 @@ class HeldState:
         if is_same(None if tensor is None else as_array(tensor), self._moved.get(name, self.arrays.get(name))):
             return None
         cause = EDITED_WEIGHT if name in self.parameters else EDITED_BUFFER if name.startswith(MODEL) else EDITED_STATE
-        return Fault(cause.format(name.partition(".")[2]), self.log.find(tensor))
+        loaded = None if name.startswith(MODEL) else self.log.lines.get(LOADED_STATE)
+        return Edit(cause.format(name.partition(".")[2]), self.log.find(tensor) or loaded)
 
     def find_logged_fault(self) -> Fault | None:
         """Return the fault if a logged write has changed a weight."""
@@ -113,8 +116,8 @@ class HeldState:
         """Raise `Fault` if anything is not as it was left."""
         for name, parameter in self.parameters.items():
             if mirrors.get(name) is not parameter:
-                raise Fault(f"the loop has replaced or removed the weight {name.removeprefix(MODEL)} of the model")
-        for name in self.arrays | mirrors:
+                raise Edit(f"the loop has replaced or removed the weight {name.removeprefix(MODEL)} of the model")
+        for name in {**self.arrays, **mirrors}:
             if fault := self.find_fault(name, mirrors.get(name)):
                 raise fault
         counters = self._read_counters(mirrors)
@@ -122,7 +125,7 @@ class HeldState:
             if counters.get((name, key)) != self.counters.get((name, key)):
                 value = self.optimizer.state.get(self.parameters[name], {}).get(key)
                 line = self.log.find(value) if isinstance(value, Tensor) else None
-                raise Fault(EDITED_STATE.format(f"{name.removeprefix(MODEL)} ({key})"), line)
+                raise Edit(EDITED_STATE.format(f"{name.removeprefix(MODEL)} ({key})"), line)
 
     def has_other_moments(self, mirrors: Mapping[str, Tensor]) -> bool:
         """Return whether the optimizer has created or replaced any state since ``mirrors`` were listed."""
@@ -180,7 +183,7 @@ class HeldGradients:
         for name, parameter in self.trained.items():
             if not is_same(_read_gradient(parameter), self._arrays.get(name)):
                 line = self.log.lines.get(("grad", id(parameter))) or self.log.find(parameter.grad)
-                return Fault(EDITED_GRADIENT.format(name.removeprefix(MODEL)), line)
+                return Edit(EDITED_GRADIENT.format(name.removeprefix(MODEL)), line)
         return None
 
     def are_zero(self) -> bool:

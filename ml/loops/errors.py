@@ -34,6 +34,17 @@ class Fault(SolventError):
         super().__init__(cause)
         self.line = line
 
+    def locate(self) -> str:
+        """Return where it happened, for a message."""
+        return str(self.line or find_line())
+
+
+class Edit(Fault):
+    """A change that is only found afterwards."""
+
+    def locate(self) -> str:
+        return str(self.line or f"at some time before {find_line()}")
+
 
 def find_line() -> Line:
     """Return the innermost line of the user's that is running."""

@@ -86,9 +86,19 @@ class Pass:
         """The names of the model's tensors that the pass changes."""
         return {name for name, _ in self.writes} | self.assigned.keys()
 
-    def follows(self, earlier: Pass) -> bool:
-        """Return whether all its calls came after an earlier backward pass."""
-        return not self.calls or self.calls[0].number > earlier.end
+    def belongs_to(self, earlier: Pass, trained: Container[str]) -> bool:
+        """Return whether one step must do this pass and the one before it.
+
+        It must if this one began before that one's end. The steps of an update must also train the same parameters.
+        """
+        if self.calls and self.calls[0].number < earlier.end:
+            return True
+        is_alike = all(name not in trained for name in self._own_names ^ earlier._own_names)
+        return not is_alike and not any(call.draws for call in self.calls)
+
+    @cached_property
+    def _own_names(self) -> set[str]:
+        return {source.name for call in self.calls for source, _ in call.operands if type(source) is Own}
 
     def join(self, later: Pass) -> Pass:
         """Return the pass that does both."""

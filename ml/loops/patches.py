@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from functools import wraps
 from typing import Any, Protocol
 
@@ -18,6 +18,7 @@ from torch.amp.grad_scaler import GradScaler
 from torch.autograd.function import _SingleLevelFunction
 from torch.nn import functional
 from torch.nn.utils import clip_grad
+from torch.optim import _muon
 from torch.utils import checkpoint
 from torch.utils.data.dataloader import DataLoader, _BaseDataLoaderIter
 
@@ -38,7 +39,7 @@ class Observer(Protocol):
     def on_module(self, call: Original, module: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Run a module."""
 
-    def on_clipping(self, clip: Original, parameters: Any, max_norm: float, total_norm: Tensor, *args: Any) -> None:
+    def on_clipping(self, clip: Original, parameters: Any, max_norm: float, total_norm: Tensor, foreach: Any = None) -> None:
         """Clip gradients."""
 
     def on_state_dict(self, owner: object) -> None:
@@ -88,6 +89,13 @@ class Watch(overrides.TorchFunctionMode):
                 self.start()
 
 
+class _WithoutBfloat16(overrides.TorchFunctionMode):
+    """Keeps Muon in float32, as the exact program does."""
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        return args[0].clone() if func is Tensor.bfloat16 else func(*args, **(kwargs or {}))
+
+
 class _ThreadState(threading.local):
     watch: Watch | None = None
     """The watch that is running, unless its observer is."""
@@ -128,10 +136,15 @@ def watching(watch: Watch) -> Iterator[None]:
 @contextmanager
 def _patching() -> Iterator[None]:
     call: Original = nn.Module._call_impl
+    orthogonalize = _muon._zeropower_via_newtonschulz
 
     def call_module(module: nn.Module, /, *args: Any, **kwargs: Any) -> Any:
         watch = _THREAD.watch
         return call(module, *args, **kwargs) if watch is None else watch.observer.on_module(call, module, args, kwargs)
+
+    def orthogonalize_in_float32(*args: Any, **kwargs: Any) -> Any:
+        with _WithoutBfloat16() if _THREAD.is_recording else nullcontext():
+            return orthogonalize(*args, **kwargs)
 
     def unseen(watch: Watch, original: Original, /, *args: Any, **kwargs: Any) -> Any:
         return watch.run_unseen(original, *args, **kwargs)
@@ -140,12 +153,13 @@ def _patching() -> Iterator[None]:
         watch.run_unseen(watch.observer.on_state_dict, module)
         return watch.run_unseen(original, module, *args, **kwargs)
 
-    def clip(watch: Watch, original: Original, *args: Any) -> Any:
-        return watch.run_unseen(watch.observer.on_clipping, original, *args)
+    def clip(watch: Watch, original: Original, /, *args: Any, **kwargs: Any) -> Any:
+        return watch.run_unseen(watch.observer.on_clipping, original, *args, **kwargs)
 
     replacements: list[tuple[Any, str, Callable[..., Any]]] = [
         (nn.Module, "state_dict", read_state),
         (clip_grad, "_clip_grads_with_norm_", clip),  # the loop may have imported `clip_grad_norm_` by name
+        (nn.utils, "clip_grads_with_norm_", clip),  # which Accelerate calls
         (clip_grad, "_get_total_norm", unseen),
         (DataLoader, "_get_iterator", unseen),  # or forked workers would be watched
         (_BaseDataLoaderIter, "__next__", unseen),
@@ -160,6 +174,7 @@ def _patching() -> Iterator[None]:
             stack.enter_context(assigning(owner, **{name: _only_if_watched(getattr(owner, name), replacement)}))
         stack.enter_context(assigning(nn.Module, _call_impl=call_module))
         stack.enter_context(assigning(functional, handle_torch_function=dispatch_with_weight))
+        stack.enter_context(assigning(_muon, _zeropower_via_newtonschulz=orthogonalize_in_float32))
         stack.enter_context(assigning(_SingleLevelFunction, apply=classmethod(_apply)))
         stack.enter_context(torch.compiler.set_stance("force_eager"))
         yield

@@ -14,8 +14,8 @@ from solvent.ml.capture.host.user_code import find_users_error
 from solvent.ml.live.interface import LiveSetup, open_training
 from solvent.ml.live.mirrors import MODEL, find_different, list_mirrors
 from solvent.ml.live.ownership import choose_sibling
-from solvent.ml.loops.edits import WriteLog, as_array, get_storage, is_same
-from solvent.ml.loops.errors import Fault, Line, LoopRefused, find_line
+from solvent.ml.loops.edits import LOADED_STATE, WriteLog, as_array, get_storage, is_same
+from solvent.ml.loops.errors import Edit, Fault, Line, LoopRefused, find_line
 from solvent.ml.loops.functions import AVERAGING, Function, describe, list_tensors
 from solvent.ml.loops.masks import Masks
 from solvent.ml.loops.patches import Original, Watch, watching
@@ -73,6 +73,7 @@ class Recording:
                     before = stack.enter_context(self.optimizer.register_step_pre_hook(self._before_step))
                     after = stack.enter_context(self.optimizer.register_step_post_hook(self._after_step))
                     stack.enter_context(self.optimizer.register_state_dict_pre_hook(self._before_state_dict))
+                    stack.enter_context(self.optimizer.register_load_state_dict_pre_hook(self._before_loading))
                     self._step_hooks = before.id, after.id
                     stack.enter_context(watching(self._watch))
                     yield
@@ -101,9 +102,9 @@ class Recording:
             return call(module, *args, **kwargs)
         self._end_autocast()
         if not torch.is_grad_enabled():
-            # In training mode, the log must have the line at which batch norm changes its statistics.
-            run = call if module.training else partial(self._watch.run_unseen, call)
-            return run(module, *args, **kwargs)
+            if module.training:  # batch norm changes its statistics
+                self._watch.run_unseen(self._log.note, module.buffers())
+            return self._watch.run_unseen(call, module, *args, **kwargs)
         tape.depth = 1
         try:
             return call(module, *args, **kwargs)
@@ -127,7 +128,7 @@ class Recording:
         targets = function.list_targets(args, kwargs)
         is_taped = self._tape.wants(function, args, kwargs, targets)
         if targets and (not is_taped or not self._weights.isdisjoint(map(get_storage, targets))):
-            self._log.note(function, targets)
+            self._log.note(targets, function.name)
         if is_taped:
             return self._tape.run(function, args, kwargs, targets)
         if self._averaging is None and function.name in AVERAGING:
@@ -136,10 +137,10 @@ class Recording:
                 self._averaging = find_line()
         return self._tape.skip(function, args, kwargs, targets)
 
-    def on_clipping(self, clip: Original, parameters: Any, max_norm: float, total_norm: Tensor, *args: Any) -> None:
+    def on_clipping(self, clip: Original, parameters: Any, max_norm: float, total_norm: Tensor, foreach: Any = None) -> None:
         """Clip gradients by a norm."""
         listed = [parameters] if isinstance(parameters, Tensor) else list(parameters)
-        run = partial(clip, listed, max_norm, total_norm, *args)
+        run = partial(clip, listed, max_norm, total_norm, foreach)
         if self.updates is None:
             run()
             return
@@ -178,8 +179,9 @@ class Recording:
                     loss = self._tape.run(describe(torch.sum), (product,), {}, [])
                 losses.append(loss)
         # The loop's own hooks must run before and after both of these.
-        self.optimizer._optimizer_step_pre_hooks.move_to_end(self._step_hooks[0])
-        self.optimizer._optimizer_step_post_hooks.move_to_end(self._step_hooks[1], last=False)
+        optimizer: Any = self.optimizer
+        optimizer._optimizer_step_pre_hooks.move_to_end(self._step_hooks[0])
+        optimizer._optimizer_step_post_hooks.move_to_end(self._step_hooks[1], last=False)
         with self._refusing():
             self._begin().run_backward(self._tape, losses, backward)
         return None
@@ -214,6 +216,9 @@ class Recording:
 
     def _before_state_dict(self, optimizer: object) -> None:
         self._watch.run_unseen(self.on_state_dict, optimizer)
+
+    def _before_loading(self, *_: Any) -> None:
+        self._log.lines[LOADED_STATE] = find_line()
 
     def _end_autocast(self) -> None:
         """Switch autocast off until its block ends."""
@@ -273,7 +278,7 @@ class Recording:
             print_line(LEFT_OVER)
             return updates.count
         kind = "weight" if name in updates.held.parameters else "buffer"
-        raise Fault(OTHER_WEIGHTS.format(f"the {kind} {name.removeprefix(MODEL)}"), self._log.find(own[name]))
+        raise Edit(OTHER_WEIGHTS.format(f"the {kind} {name.removeprefix(MODEL)}"), self._log.find(own[name]))
 
     @contextmanager
     def _refusing(self, is_over: bool = False) -> Iterator[None]:
@@ -285,7 +290,7 @@ class Recording:
         except LoopRefused:
             raise
         except SolventError as error:
-            line = (error.line if isinstance(error, Fault) else None) or find_line()
+            line = error.locate() if isinstance(error, Fault) else find_line()
             subject = "The model" if is_over else f"Update {(self.updates.count if self.updates else 0) + 1:,}"
             message = f"{subject} cannot be certified: {line}: {str(error).removesuffix('.')}."
             self._refusal = LoopRefused(message)  # in case the next line is interrupted

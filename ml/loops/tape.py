@@ -41,6 +41,10 @@ OUTSIDE_PARAMETER = (
     "submodule of the model, frozen if it is not trained, and replace no layer within the block. A network that a "
     "second optimizer trains, as in a GAN, is not supported"
 )
+PACKED = (
+    "the shapes of a packed sequence depend on the data. Run the recurrent layer on the padded batch and gather the "
+    "outputs at the lengths, or use solvent.train, which supports packing"
+)
 REWOUND = (
     "the loop rewinds or seeds the random generator, so that PyTorch would repeat a dropout mask or a draw. The "
     "certified training draws new numbers each time; seed once, before the loop"
@@ -187,6 +191,8 @@ class Tape:
         operands = [Operand(entry.source, entry.memory.write) for entry in entries]
         if number is not None:
             operands.append(Operand(Data(number, is_in_model=bool(self.depth))))
+        if function.name == "pack_padded_sequence":
+            operands.append(Operand(Fault(PACKED, find_line())))
         call = Call(next(self._numbers), function, arguments, operands, torch.is_grad_enabled(), find_line())
         if function.draws(args, kwargs):
             result = self._run_with_masks(call, args, kwargs)
@@ -296,7 +302,7 @@ class Tape:
 def _find_shared(output: Tensor, tensors: list[Tensor], entries: list[_Entry]) -> _Memory | None:
     """Return the memory of the operand of which a result is a view, if any."""
     for tensor, entry in zip(tensors, entries, strict=True):
-        if torch._C._is_alias_of(output, tensor):
+        if torch._C._is_alias_of(output, tensor):  # type: ignore[attr-defined]
             return entry.memory
     return None
 

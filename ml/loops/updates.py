@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
@@ -16,7 +15,7 @@ from solvent.ml.live.interface import LiveTraining, TooManyPrograms
 from solvent.ml.live.mirrors import MODEL, list_mirrors
 from solvent.ml.loops.comparison import DIVERGED, Comparison
 from solvent.ml.loops.edits import HeldGradients, HeldState, WriteLog, as_array
-from solvent.ml.loops.errors import Fault, find_line
+from solvent.ml.loops.errors import Edit, Fault, find_line
 from solvent.ml.loops.masks import Masks, Streams
 from solvent.ml.loops.passes import Batches, Pass, Playback
 from solvent.ml.loops.reference import LOSS, Reference
@@ -27,8 +26,8 @@ from solvent.runtime.vm.plan import MAX_PROGRAMS
 NOT_ZEROED = "the gradients of an earlier update were not zeroed; call optimizer.zero_grad() in every update"
 TOO_MANY_PROGRAMS = f"a task has at most {MAX_PROGRAMS} programs, and this update needs another, since {{}}"
 NO_BACKWARD = (
-    "optimizer.step() found gradients that no backward() of the model's loss has left. Call backward() on a loss that "
-    "the model computes in this thread, without TorchScript, and assign no gradients"
+    "optimizer.step() found gradients, but no backward() of the model's loss since the last step. Call step() once "
+    "after each backward(), in the same thread, and assign no gradients"
 )
 CLIPPED_EARLY = "the gradients were clipped before the last backward pass; clip once, just before optimizer.step()"
 OTHER_CLIPPING = (
@@ -111,7 +110,7 @@ class Updates:
             self.held.note_moved({name: own[name] for name in latest.changed - self.trained.keys()})
         if self._dropped is not None:
             latest, self._dropped = self._dropped.join(latest), None
-        while self._pending and not latest.follows(self._pending[-1]):
+        while self._pending and latest.belongs_to(self._pending[-1], self.trained):
             latest = self._pending.pop().join(latest)
         self._pending.append(latest)
 
@@ -204,14 +203,13 @@ class Updates:
             if parameter.grad is not None and id(parameter) not in self._trained_ids:
                 names = (name for name, one in self.model.named_parameters() if one is parameter)
                 line = self.held.log.lines.get(("requires_grad", id(parameter)))
-                raise Fault(UNFROZEN.format(next(names, f"of shape {list(parameter.shape)}")), line)
+                raise Edit(UNFROZEN.format(next(names, f"of shape {list(parameter.shape)}")), line)
 
     @contextmanager
     def _hiding_hooks(self) -> Iterator[None]:
         """Show the compiler the training as it began, and none of the loop's hooks, which it would run."""
         with ExitStack() as stack:
-            hooks = {"_optimizer_step_pre_hooks": OrderedDict(), "_optimizer_step_post_hooks": OrderedDict()}
-            stack.enter_context(assigning(self.optimizer, **hooks))
+            stack.enter_context(assigning(self.optimizer, _optimizer_step_pre_hooks={}, _optimizer_step_post_hooks={}))
             if torch.is_autocast_enabled("cpu"):
                 stack.enter_context(torch.autocast("cpu", enabled=False))
             stack.enter_context(torch.enable_grad())

@@ -40,7 +40,7 @@ def list_patched(optimizer: torch.optim.Optimizer) -> list[Any]:
 
 def test_unusable_arguments_are_refused_on_entry(tmp_path: Path) -> None:
     model, optimizer = build()
-    wide = build_classifier().double()
+    wide, lazy = build_classifier().double(), nn.LazyLinear(3)
     (tmp_path / "other").mkdir()
     (tmp_path / "other" / "model.safetensors").write_bytes(b"a stranger's")
     refused: list[tuple[tuple[Any, Any], dict[str, Any], str]] = [
@@ -49,6 +49,7 @@ def test_unusable_arguments_are_refused_on_entry(tmp_path: Path) -> None:
         (("model", optimizer), {}, "got a str as the model"),
         ((model[0], optimizer), {}, r"shape \[3, 16\] that is not the model's"),
         ((wide, torch.optim.SGD(wide.parameters())), {}, r"model.float\(\)"),
+        ((lazy, torch.optim.SGD(lazy.parameters())), {}, "has no shape yet"),
         ((model, torch.optim.LBFGS(model.parameters())), {}, "LBFGS"),
         ((model, optimizer), {"include_data": "false"}, "True or False"),
         ((model, optimizer), {"certify": None}, "path of a folder"),

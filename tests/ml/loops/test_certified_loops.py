@@ -208,6 +208,17 @@ def an_autograd_function_and_two_backward_passes_of_one_forward_pass(recorder: R
             optimizer.step()
 
 
+def a_penalty_with_its_own_backward_pass_and_muon(recorder: Recorder) -> None:
+    model = nn.Sequential(nn.Linear(6, 4, bias=False), nn.Tanh(), nn.Linear(4, 3, bias=False))
+    optimizer = torch.optim.Muon(model.parameters(), 0.02)
+    with recorder(model, optimizer):
+        for inputs, _ in draw_batches(3):
+            optimizer.zero_grad()
+            model(inputs).square().mean().backward()
+            (0.1 * model[0].weight.square().sum()).backward()
+            optimizer.step()
+
+
 def adversarial_examples_whose_gradients_are_dropped(recorder: Recorder) -> None:
     model = build_classifier(nn.BatchNorm1d(16))
     optimizer = SGD(model.parameters(), 0.1)
@@ -370,6 +381,11 @@ def test_a_loop_with_mixed_precision_and_compilation_trains_in_float32(
     assert measure(recorded.last, plain.last) < 1e-4 * measure(plain.last, plain.first)
     assert_certifies(tmp_path / "model", recorded.last)
     assert "".join(capsys.readouterr()).count("Autocast is switched off") == 1
+
+
+@pytest.mark.thorough
+def test_muon_differs_from_pytorch_only_by_its_bfloat16(tmp_path: Path) -> None:
+    assert_as_in_pytorch(a_penalty_with_its_own_backward_pass_and_muon, tmp_path / "model", tolerance=0.05)
 
 
 @pytest.mark.thorough

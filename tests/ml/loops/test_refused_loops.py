@@ -33,7 +33,7 @@ class State:
     optimizer: Any
     inputs: Any = None
     logits: Any = None
-    earlier_logits: Any = None
+    first_state: Any = None
     weights: list[dict[str, Tensor]] = field(default_factory=list)
 
 
@@ -44,10 +44,6 @@ class Case(NamedTuple):
     cause: str
     has_own_line: bool = True
     """Whether the refusal names the act's line. Otherwise it names the call that finds it."""
-
-
-def evaluate_in_training_mode(state: State) -> None:
-    torch.no_grad()(state.model)(state.inputs)
 
 
 def scale_unseen(state: State) -> None:
@@ -73,10 +69,11 @@ CASES = {
     "second optimizer": Case("step", lambda s: torch.optim.SGD([s.model[0].bias], 1).step(), "second optimizer"),
     "unfreezing": Case("forward", lambda s: s.model.requires_grad_(), "weight 4.bias was frozen"),
     "buffer": Case("forward", lambda s: s.model[2].running_mean.add_(1e-3), "buffer 2.running_mean"),
-    "evaluation in training mode": Case("forward", evaluate_in_training_mode, "model.eval()", False),
+    "evaluation in training mode": Case("forward", lambda s: torch.no_grad()(s.model)(s.inputs), "model.eval()"),
     "moment": Case("step", lambda s: s.optimizer.state[s.model[0].bias]["exp_avg"].zero_(), "state of 0.bias"),
     "step count": Case("step", lambda s: s.optimizer.state[s.model[0].bias]["step"].zero_(), "0.bias (step)"),
     "state cleared": Case("step", lambda s: s.optimizer.state.clear(), "optimizer's state", False),
+    "state loaded": Case("step", lambda s: s.optimizer.load_state_dict(s.first_state), "optimizer's state"),
     "critic": Case("backward", lambda s: setattr(s, "logits", nn.Linear(3, 3)(s.logits)), "submodule of the model"),
     "unsupported operator": Case("backward", lambda s: s.logits.add_(s.logits.clone().svd().S), "decomposition"),
     "divergence": Case("backward", add_to_logits(lambda _: torch.tensor(torch.nan)), "diverged", False),
@@ -103,7 +100,8 @@ def train(state: State, case: Case) -> None:
 def build_state() -> State:
     model = build_classifier(nn.BatchNorm1d(16), nn.Dropout(0.2))
     model[4].bias.requires_grad_(False)
-    return State(model, torch.optim.Adam(model.parameters(), 0.01))
+    optimizer = torch.optim.Adam(model.parameters(), 0.01)
+    return State(model, optimizer, first_state=optimizer.state_dict())
 
 
 @pytest.mark.thorough(except_cases=["gradient", "node hook", "weight"])
