@@ -53,6 +53,8 @@ class Comparison:
         """Whether to repeat the next update in any case."""
         self._sums: defaultdict[str, float] = defaultdict(float)
         self._usual: defaultdict[str, float] = defaultdict(float)
+        self._tolerances: defaultdict[str, float] = defaultdict(lambda: EXACT_TOLERANCE)
+        """The gaps to the exact update that noise has been seen to cause, up to `USUAL_LIMIT`."""
         self._explained: dict[str, float] = {}
         self._largest_gradient = 0.0
         self._scratch = np.empty(0, np.float32)
@@ -83,37 +85,41 @@ class Comparison:
         self._explained = gaps
 
     def _explain(self, own: Arrays, exact: Arrays, movements: Mapping[str, float], reference: Reference) -> None:
+        """Raise `Fault` unless the loop has done what its tape does, and rounding explains the exact result."""
         self._largest_gradient = max(self._largest_gradient, reference.measure_gradients())
         repeated = reference.repeat(Noise())
+        scales = {name: _finite(movement) for name, movement in movements.items()}
+        floors = {name: 2 * self._round(array) for name, array in own.items()}
         spreads = dict.fromkeys(own, 0.0)
 
-        def validate(other: Arrays, tolerance: float, noises: Sequence[Noise], cause: str) -> None:
-            distances = {name: self._measure(own[name], other[name]) for name in own}
-            allowed = {name: tolerance * _finite(movements[name]) + 2 * self._round(own[name]) for name in own}
-            unexplained = list(own)
-            for trials, noise in enumerate([None, *noises]):
-                if noise is not None:
-                    nudged = reference.repeat(noise)
-                    for name in own:
-                        if own[name].dtype.kind == "f":
-                            spreads[name] = max(spreads[name], _finite(self._measure(nudged[name], repeated[name])))
-                unexplained = [
-                    one for one in unexplained if distances[one] > allowed[one] + SPREAD_FACTOR * spreads[one]
-                ]
-                if not unexplained:
-                    self.most_trials = max(self.most_trials, trials)
-                    return
-            shares = {name: distances[name] / (_finite(movements[name]) or distances[name]) for name in unexplained}
-            worst = max(shares, key=shares.__getitem__)
-            raise Edit(cause.format(_describe(worst), shares[worst]))
+        def add_trial(noise: Noise) -> None:
+            nudged = reference.repeat(noise)
+            for name in (name for name, array in own.items() if array.dtype.kind == "f"):
+                spreads[name] = max(spreads[name], SPREAD_FACTOR * _finite(self._measure(nudged[name], repeated[name])))
 
-        validate(repeated, LOOP_TOLERANCE, [Noise(seed, ROUNDING) for seed in range(LOOP_TRIALS)], OTHER_THAN_TAPE)
-        validate(exact, EXACT_TOLERANCE, list(self._list_noises()), OTHER_THAN_EXACT)
+        def validate(other: Arrays, tolerances: Mapping[str, float], noises: Sequence[Noise], cause: str) -> None:
+            distances = {name: self._measure(own[name], other[name]) for name in own}
+            excesses = {name: distances[name] - tolerances[name] * scales[name] - floors[name] for name in own}
+            trials = 0
+            while unexplained := [name for name, excess in excesses.items() if excess > spreads[name]]:
+                if trials == len(noises):
+                    shares = {name: distances[name] / (scales[name] or distances[name]) for name in unexplained}
+                    worst = max(shares, key=shares.__getitem__)
+                    raise Edit(cause.format(_describe(worst), shares[worst]))
+                add_trial(noises[trials])
+                trials += 1
+            self.most_trials = max(self.most_trials, trials)
+
+        least_noises = [Noise(seed, ROUNDING) for seed in range(LOOP_TRIALS)]
+        validate(repeated, dict.fromkeys(own, LOOP_TOLERANCE), least_noises, OTHER_THAN_TAPE)
+        validate(exact, self._tolerances, list(self._list_noises()), OTHER_THAN_EXACT)
+        for name in filter(scales.__getitem__, own):
+            self._tolerances[name] = max(self._tolerances[name], min(spreads[name] / scales[name], USUAL_LIMIT))
 
     def _list_noises(self) -> Iterable[Noise]:
-        """Yield 2 to 32 roundings. A gradient's are absolute, since a small one is a difference of large ones."""
+        """Yield 8 to 32 roundings. A gradient's are absolute, since a small one is a difference of large ones."""
         for trial in range(EXACT_TRIALS):
-            size = ROUNDING * 2 ** min(1 + trial // 4, 5)
+            size = ROUNDING * 2 ** min(3 + trial // 4, 5)
             yield Noise(LOOP_TRIALS + trial, size, size * self._largest_gradient, trial < EXACT_TRIALS // 2)
 
     def _compute_gap(self, own: np.ndarray, exact: np.ndarray, movement: float) -> float:

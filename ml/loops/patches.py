@@ -39,7 +39,9 @@ class Observer(Protocol):
     def on_module(self, call: Original, module: nn.Module, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Run a module."""
 
-    def on_clipping(self, clip: Original, parameters: Any, max_norm: float, total_norm: Tensor, foreach: Any = None) -> None:
+    def on_clipping(
+        self, clip: Original, parameters: Any, max_norm: float, total_norm: Tensor, foreach: Any = None
+    ) -> None:
         """Clip gradients."""
 
     def on_state_dict(self, owner: object) -> None:

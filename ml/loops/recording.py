@@ -137,7 +137,9 @@ class Recording:
                 self._averaging = find_line()
         return self._tape.skip(function, args, kwargs, targets)
 
-    def on_clipping(self, clip: Original, parameters: Any, max_norm: float, total_norm: Tensor, foreach: Any = None) -> None:
+    def on_clipping(
+        self, clip: Original, parameters: Any, max_norm: float, total_norm: Tensor, foreach: Any = None
+    ) -> None:
         """Clip gradients by a norm."""
         listed = [parameters] if isinstance(parameters, Tensor) else list(parameters)
         run = partial(clip, listed, max_norm, total_norm, foreach)

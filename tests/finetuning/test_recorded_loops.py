@@ -2,21 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 import torch
 import transformers
 from accelerate import Accelerator
+from accelerate.state import AcceleratorState, GradientState
 from torch.utils.data import DataLoader
 
 from tests.ml.loops.own_loops import Recorder, assert_as_in_pytorch
 
 
+@pytest.fixture(autouse=True)
+def _fresh_accelerator() -> Iterator[None]:
+    """Accelerate keeps its settings for the whole process."""
+    AcceleratorState._reset_state(reset_partial_state=True)
+    yield
+    AcceleratorState._reset_state(reset_partial_state=True)
+    GradientState._reset_state()
+
+
 def train_language_model(recorder: Recorder) -> list[float]:
     """It has a cache, tied weights, a clipping that binds, and a last update with one short batch."""
-    config = transformers.GPT2Config(40, 16, 8, 1, 2, resid_pdrop=0.0, embd_pdrop=0.0, attn_pdrop=0.0)
+    config = transformers.GPT2Config(vocab_size=40, n_positions=16, n_embd=8, n_layer=1, n_head=2)
     config.bos_token_id = config.eos_token_id = 0
+    config.resid_pdrop = config.embd_pdrop = config.attn_pdrop = 0.0
     model = transformers.GPT2LMHeadModel(config)
     optimizer = torch.optim.SGD(model.parameters(), 0.1, momentum=0.9)
     scheduler = transformers.get_scheduler("linear", optimizer, 1, 10)
