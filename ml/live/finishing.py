@@ -132,7 +132,8 @@ class _Column:
             piece = np.zeros((len(places), *self.field.shape), blank.dtype)
             for shelf, own in numbers.items():
                 is_own = (places >= 0) & (places < len(own))
-                piece[is_own, *map(slice, shelf.file.item.shape)] = shelf.read(own[places[is_own]])
+                region = piece[tuple(map(slice, (len(piece), *shelf.file.item.shape)))]
+                region[is_own] = shelf.read(own[places[is_own]])
                 places -= len(own)
             yield piece.reshape(-1).view(np.uint8).data
 
@@ -161,6 +162,6 @@ def _write_samples(journal: Journal, steps: int, plan: Plan, path: Path) -> None
         if column.is_repeated:
             kinds[field.name + INDEX] = ("u32", (count,))
             contents[field.name + INDEX] = iter([column.index.view(np.uint8).data])
-    names = sorted(kinds, key=lambda name: (FILE_ORDER.index(kinds[name][0]), name))
-    header = encode_header({name: kinds[name] for name in names})
-    write_pieces(path, chain([header], *(contents[name] for name in names)))
+    in_order = sorted(kinds, key=lambda name: (FILE_ORDER.index(kinds[name][0]), name))
+    header = encode_header({name: kinds[name] for name in in_order})
+    write_pieces(path, chain([header], *(contents[name] for name in in_order)))

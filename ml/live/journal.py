@@ -219,7 +219,10 @@ class Journal:
         journal.facts = manifest["facts"]
         journal._counts = {name: count for name, (count, _) in manifest["files"].items()}
         for index, (cuts, constants, skippable) in enumerate(manifest["programs"]):
-            own_cuts = tuple(Cut(*(tuple(part) if isinstance(part, list) else part for part in cut)) for cut in cuts)
+            own_cuts = tuple(
+                Cut(name, tuple(shape), own_dtype, dtype, rows, tuple(row_shape))
+                for name, shape, own_dtype, dtype, rows, row_shape in cuts
+            )
             code = journal._open(f"program{index}").map().tobytes()
             journal.programs.append(LiveProgram(code, own_cuts, constants, tuple(skippable)))
             journal._open_steps(index)

@@ -14,7 +14,8 @@ import numpy as np
 
 from solvent.ml.capture.graph.builder import Shape
 from solvent.ml.live.terms import StepRefused
-from solvent.ml.training.datasets.dtypes import DataMalformed, narrow
+from solvent.ml.training.datasets.dtypes import narrow
+from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.tensors import DTYPES, Tensors
 from solvent.runtime.vm.job import Field
 

@@ -97,7 +97,7 @@ def join_live_programs(programs: Sequence[LiveProgram], first_init: bytes) -> Pl
 
     plain_init = check_bytes(with_format(first_init, None))
     state = {name: kind for name, _, kind in plain_init.state}
-    constants = {}
+    constants: dict[str, tuple[float, Shape]] = {}
     for program in programs:
         added = {name: kind for name, _, kind in program.checked.state if name not in state}
         constants |= {name: (program.constants[name], kind.shape) for name, kind in added.items()}

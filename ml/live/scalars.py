@@ -47,14 +47,14 @@ def describe_options(optimizer: torch.optim.Optimizer) -> str:
         described += map(group.get, names)
         described += map(float, group.get("betas", ())[1:])
         described.append(bool(decay) if group.get("decoupled_weight_decay") else decay)  # that is a step scalar
-        described.append(sum(parameter.requires_grad for parameter in group["params"]))
+        described.append(bytes([parameter.requires_grad for parameter in group["params"]]))
     return repr(described)
 
 
 class _Source(NamedTuple):
-    """Parameters of the optimizer's group ``index`` that had the same ``earlier_updates``."""
+    """Parameters of the optimizer's group at ``place`` that had the same ``earlier_updates``."""
 
-    index: int
+    place: int
     group: Group
     earlier_updates: int
     is_scheduled: bool
@@ -79,8 +79,8 @@ class ScalarSource:
     def compute(self, groups: Sequence[Mapping[str, Any]], updates: int) -> dict[str, float]:
         """Return the scalars of the update after so many ``updates``, from the optimizer's present ``groups``."""
         scalars: dict[str, float] = {}
-        for index, group, earlier_updates, is_scheduled in self._sources:
-            present = groups[index]
+        for place, group, earlier_updates, is_scheduled in self._sources:
+            present = groups[place]
             options = {**group.options, "weight_decay": present.get("weight_decay")}
             if is_scheduled:
                 options = with_momentum(options, _read_scheduled(present))

@@ -80,7 +80,7 @@ class Shelf:
         """Store the rows that are new, and return the number of each row."""
         self._catch_up(len(rows))
         entries = self._hash(rows)
-        numbers = self._slots["number"][self._probe(entries)]
+        numbers: np.ndarray = self._slots["number"][self._probe(entries)]
         unknown = np.flatnonzero(numbers == 0)
         if len(unknown):
             new = _find_first_equal(entries[unknown])

@@ -54,7 +54,7 @@ class RepeatedRows(NDArrayOperatorsMixin):
     def take(self, indices: np.ndarray, axis: int) -> np.ndarray:
         """Copy some samples."""
         assert axis == 0
-        return self.rows[self.index.take(indices)]
+        return np.asarray(self.rows[self.index.take(indices)])
 
     def list_pieces(self) -> list[slice]:
         """Divide the samples into pieces that fit into memory."""
@@ -69,6 +69,10 @@ class RepeatedRows(NDArrayOperatorsMixin):
         for piece in self.list_pieces():
             whole[piece] = self[piece]
         return whole
+
+    def __array_ufunc__(self, ufunc: np.ufunc, method: str, /, *inputs: Any, **options: Any) -> Any:
+        arrays = [np.asarray(operand) if isinstance(operand, RepeatedRows) else operand for operand in inputs]
+        return getattr(ufunc, method)(*arrays, **options)
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_") or not hasattr(np.ndarray, name):
