@@ -21,7 +21,7 @@ from solvent.runtime.releases import DIGESTS
 SECTIONS = {
     "Training": (
         *("exact", "finetune", "large", "int8", "evaluation", "padding", "operators"),
-        *("workloads", "spread", "privacy", "rollouts"),
+        *("workloads", "spread", "privacy", "record", "rollouts"),
     ),
     "Kernels": ("functions", "cross", "exhaustive", "sanitize", "gpu"),
     "Verification": ("protocol", "audit", "disputes", "detection", "tolerance", "noise", "leaps"),
@@ -220,6 +220,28 @@ def int8(quick: bool, as_json: bool, **options: Any) -> None:
     It needs the huggingface extra, downloads 620 MB, and takes about 40 minutes on one core.
     """
     measure("training.int8", quick, as_json, is_long=True, **options)
+
+
+@command.command()
+@bench_options
+@click.option(
+    "--honest",
+    is_flag=True,
+    help="Instead, record 100,000 updates of honest loops, and fail if one is refused. --quick records a fiftieth.",
+)
+@click.option(
+    "--results",
+    type=UserPath(dir_okay=False),
+    help="With --honest, keep each loop's result in this JSON file, and resume after those that it has.",
+)
+def record(quick: bool, as_json: bool, honest: bool, results: Path | None) -> None:
+    """Compare the CPU time of a training loop with and without solvent.record: an MLP, a CNN and a GPT."""
+    if results and not honest:
+        raise click.UsageError("--results is for --honest: add that, or use --json to save the times")
+    if not honest:
+        measure("training.record", quick, as_json)
+    elif measure("training.record_honest", quick, as_json, is_long=True, results=results).figures["refused"]:
+        fail("an honest loop was refused: see above")
 
 
 @command.command()
