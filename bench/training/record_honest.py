@@ -23,6 +23,7 @@ from solvent.bench.report import Progress, Report, Table
 from solvent.bench.training.architectures import Gpt
 from solvent.bench.training.record import draw_batches, recording
 from solvent.machine.atomic_files import write_atomically
+from solvent.ml.loops.comparison import EXACT_TRIALS
 from solvent.runtime.errors import SolventError
 
 CLASSES = 5
@@ -31,6 +32,10 @@ BATCH = 16
 ROWS = {"few": 40, "many": 2048}
 """The few rows end in a short batch."""
 QUICK_SHARE = 50
+TRIALS = (
+    "An update with a gap is repeated in PyTorch, with ever more rounding noise, until a trial has a similar gap. "
+    "If no trial has, the update is refused."
+)
 
 OPTIMIZERS: dict[str, Callable[..., optim.Optimizer]] = {
     "SGD": partial(optim.SGD, lr=0.1),
@@ -130,8 +135,8 @@ def train(loop: Loop, updates: int) -> dict[str, Any]:
         "updates": done,
         "refusal": None,
         "last_loss": loss.item(),
-        "largest_gap": recorded.largest_gap,
-        "largest_gap_name": recorded.largest_gap_name,
+        "repeated": recorded.updates.comparison.repeats,
+        "most_trials": recorded.updates.comparison.most_trials,
         "growth_bytes": growth,
     }
 
@@ -139,7 +144,7 @@ def train(loop: Loop, updates: int) -> dict[str, Any]:
 def _show(result: dict[str, Any]) -> tuple[str, ...]:
     if result["refusal"]:
         return f"{result['updates']:,}", "", "refused", "", ""
-    gap = f"{result['largest_gap']:.1%}", result["largest_gap_name"]
+    gap = f"{result['repeated']:,}", f"{result['most_trials']} of {EXACT_TRIALS}"
     return f"{result['updates']:,}", f"{result['last_loss']:.1e}", *gap, f"{result['growth_bytes'] // 1024:,}"
 
 
@@ -159,9 +164,9 @@ def run(quick: bool, progress: Progress, results: Path | None = None) -> Report:
 
     refusals = [f"{name}: {result['refusal']}" for name, result in loops.items() if result["refusal"]]
     total = sum(result["updates"] for result in loops.values())
-    columns = ("loop", ">updates", ">last loss", ">largest gap / tolerance", "in", ">memory growth, KiB")
+    columns = ("loop", ">updates", ">last loss", ">repeated", ">trials for the largest gap", ">memory growth, KiB")
     table = Table("Honest loops", columns, tuple((name, *_show(result)) for name, result in loops.items()))
     summary = f"{total:,} updates, {len(refusals)} refused. Memory growth is that of a loop's second half."
     return Report(
-        "record", {"loops": loops, "updates": total, "refused": len(refusals)}, (table,), (*refusals, summary)
+        "record", {"loops": loops, "updates": total, "refused": len(refusals)}, (table,), (*refusals, TRIALS, summary)
     )

@@ -48,7 +48,7 @@ def test_short_honest_loops_stay_within_the_tolerance(monkeypatch: pytest.Monkey
     monkeypatch.setattr(record_honest, "LOOPS", [replace(loop, updates=20) for loop in record_honest.LOOPS[-4::3]])
     figures = require_document(record_honest.run(False, silent), "record")
     assert (figures["updates"], figures["refused"]) == (40, 0)
-    assert all(0 < loop["largest_gap"] < 1 for loop in figures["loops"].values())
+    assert all(0 < loop["repeated"] <= 20 for loop in figures["loops"].values())
 
 
 def test_a_refusal_fails_the_command_and_a_second_run_repeats_only_that_loop(
@@ -58,7 +58,7 @@ def test_a_refusal_fails_the_command_and_a_second_run_repeats_only_that_loop(
 
     def train(loop: record_honest.Loop, updates: int) -> dict[str, Any]:
         trained.append(loop)
-        gaps = {"last_loss": 1.0, "largest_gap": 0.1, "largest_gap_name": "bias", "growth_bytes": 0}
+        gaps = {"last_loss": 1.0, "repeated": 1, "most_trials": 0, "growth_bytes": 0}
         return {"updates": updates, "refusal": "another gradient" if len(trained) == 2 else None, **gaps}
 
     monkeypatch.setattr(record_honest, "train", train)

@@ -60,6 +60,7 @@ SCALED = {
 
 HABITS = {
     "logs": habit(gradients="total = sum(float(q.grad.norm()) for q in model.parameters()) + loss.item()"),
+    "losses summed as tensors": habit(enter="total, losses = 0, []", after="total += loss\nlosses.append(loss)"),
     "accuracy": habit(after="right = (logits.argmax(1) == y).sum().item() + logits.data.max(1)[1].numpy().sum()"),
     "histograms": habit(after="np.histogram(p.detach().numpy()), p.data.std(), p.grad.data.cpu().numpy().max()"),
     "evaluation": habit(after=EVALUATION),
@@ -117,6 +118,11 @@ HABITS = {
     "class weights": habit(prepare="criterion = nn.CrossEntropyLoss(torch.linspace(0.5, 2, 5), label_smoothing=0.1)"),
     "loss changed in place": habit(loss="loss = criterion(logits, y)\nloss += 0.1 * logits.square().mean()\nloss /= 2"),
     "annealed term": habit(loss="loss = criterion(logits, y) + update / 20 * logits.square().mean()"),
+    "weight penalty": habit(loss="loss = criterion(logits, y) + 0.01 * sum(q.norm() for q in model.parameters())"),
+    "carried state": habit(
+        enter="carried = torch.zeros(5)",
+        loss="carried = 0.5 * carried.detach() + logits.mean(0)\nloss = criterion(logits + carried, y)",
+    ),
     "changed loss": habit(loss="loss = F.mse_loss(logits, F.one_hot(y, 5).float()) if late else criterion(logits, y)"),
     "changed number": habit(before="model.gain = 1.5 if late else 1.0"),
     "frozen body": habit({"target": "head.weight"}, setup="model.body.requires_grad_(False)"),
