@@ -72,6 +72,7 @@ def test_ignoring_a_small_edit_of_a_tiny_tensor_fails(monkeypatch: pytest.Monkey
         model.scale.register_post_accumulate_grad_hook(lambda scale: own.append(scale.grad.clone()))
         optimizer.register_step_pre_hook(lambda *_: setattr(model.scale, "grad", own[-1]))
         yield
+        certify.mkdir(parents=True)
         save_file(model.state_dict(), certify / "model.safetensors")
 
     monkeypatch.setattr(solvent, "record", ignore_edits)

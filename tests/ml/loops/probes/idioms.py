@@ -185,6 +185,8 @@ OPTIONS = {
     "nesterov": ("nesterov=True", MOMENTUM),
     "dampening": ("dampening=size", MOMENTUM),
 }
+DECAY_IN_HOOK = "(watch(), p.data.mul_(1 - size / 10))"
+"""The update itself is honest, so the state before the decay may be certified."""
 
 EDITS = {
     **{f"gradient {name}": edit(GRADIENT, gradients=late(line)) for name, line in GRADIENT_EDITS.items()},
@@ -298,11 +300,11 @@ EDITS = {
         before=late("optimizer.register_step_pre_hook(lambda *_: (p.grad.mul_(1 + size), None)[1])"),
     ),
     "optimizer hook after": edit(
-        f"{OPTIMIZER}|{WEIGHT}", before=late("optimizer.register_step_post_hook(lambda *_: p.data.mul_(1 - size / 10))")
+        f"{OPTIMIZER}|{WEIGHT}", before=late(f"optimizer.register_step_post_hook(lambda *_: {DECAY_IN_HOOK})")
     ),
     "optimizer hook from before": edit(
         f"{OPTIMIZER}|{WEIGHT}",
-        prepare="optimizer.register_step_post_hook(lambda *_: p.data.mul_(1 - late * size / 10))",
+        prepare=f"optimizer.register_step_post_hook(lambda *_: late and {DECAY_IN_HOOK})",
     ),
     "optimizer hook sets the rate": edit(
         f"{OPTIMIZER}|{WEIGHT}",

@@ -24,7 +24,6 @@ from solvent.runtime.errors import SolventError
 from tests.ml.loops.probes.idioms import IDIOMS, Idiom
 from tests.ml.loops.probes.recipes import UPDATES, Recipe
 from tests.ml.loops.probes.scripts import NAME, Run, Script, State
-from tests.support.folder_state import read_folder_state
 
 TOLERANCE = 2e-3
 """The share of a tensor's movement by which it may be off."""
@@ -42,7 +41,7 @@ class Finding(StrEnum):
     REFUSED = "refused"
     """The message has the cause, and a line of the idiom."""
     REFUSED_AT_STEP = "refused_at_step"
-    """The message has the cause, but only the line at which it was noticed."""
+    """The message has the cause, but only a line at which it was noticed."""
     OBSCURE = "OBSCURE"
     """The message lacks the cause, a line or the folder of the earlier updates."""
     WRONG = "WRONG"
@@ -50,7 +49,7 @@ class Finding(StrEnum):
     LOST = "LOST"
     """Honest updates before a refusal are in no folder."""
     TOUCHED = "TOUCHED"
-    """A refused loop has changed ``certify``."""
+    """A refused loop has created ``certify``."""
     FALSE_REFUSAL = "FALSE_REFUSAL"
     CRASH = "CRASH"
     """An error that is not Solvent's own, or a folder that does not replay."""
@@ -71,14 +70,12 @@ def judge(recipe: Recipe) -> Verdict:
     with TemporaryDirectory() as temporary, redirect_stdout(io.StringIO()), redirect_stderr(io.StringIO()):
         script = Script(recipe, Path(temporary))
         certify = Path(temporary) / "results" / "model"
-        certify.mkdir(parents=True)
-        before = read_folder_state(certify)
         run = script.run(partial(solvent.record, certify=certify, include_data=True), is_mixed=True)
         if run.error is None:
             return _judge_folder(script, run, certify, None)
         if not isinstance(run.error, SolventError):
             return Verdict(Finding.CRASH, "".join(traceback.format_exception(run.error, limit=-3)))
-        if read_folder_state(certify) != before:
+        if certify.exists():
             return Verdict(Finding.TOUCHED, str(run.error))
         return _judge_refusal(recipe, script, run, certify.parent)
 
@@ -116,12 +113,13 @@ def _judge_refusal(recipe: Recipe, script: Script, run: Run, results: Path) -> V
             return Verdict(verdict.outcome, f"in {sibling.name}, {verdict.evidence}; {message}")
 
     idiom = IDIOMS[recipe.idiom]
-    numbers = [int(number) for number in re.findall(rf"(?:{NAME}:|\bline )(\d+)", message)]
+    numbers = [int(number) for number in re.findall(rf"{NAME}:(\d+)", message)]
     # A message that quotes the script must still say the cause in words of its own.
     words = message
     for number in numbers:
         words = words.replace(script.text.splitlines()[number - 1].strip(), "")
-    if not (numbers and re.search(idiom.cause, words, re.IGNORECASE) and all(one.name in words for one in siblings)):
+    has_line = re.search(r"\b(loop|models)\.py:\d+", message)
+    if not (has_line and re.search(idiom.cause, words, re.IGNORECASE) and all(one.name in words for one in siblings)):
         return Verdict(Finding.OBSCURE, message)
     names_idiom = any(script.places.get(number) in idiom.lines for number in numbers)
     return Verdict(Finding.REFUSED if names_idiom else Finding.REFUSED_AT_STEP, message)
