@@ -44,6 +44,7 @@ nav:
   - Guides:
       - Train:
           - docs/guides/local.md
+          - docs/guides/own-loop.md
           - docs/guides/hugging-face.md
           - docs/guides/reinforcement-learning.md
           - docs/guides/continuing.md

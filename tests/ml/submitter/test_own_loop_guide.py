@@ -1,0 +1,88 @@
+"""The examples of docs/guides/own-loop.md run as they are written."""
+
+from __future__ import annotations
+
+import os
+import runpy
+import shlex
+from pathlib import Path
+
+import pytest
+import torch
+from click.testing import CliRunner
+from safetensors.torch import load_file
+
+from solvent.cli.root import solvent
+from solvent.runtime.errors import SolventError
+from tests.support.terminals import ROOT, assert_shown, blocks
+
+pytestmark = pytest.mark.usefixtures("_in_empty_folder")
+
+PAGE = ROOT / "docs/guides/own-loop.md"
+SCRIPT, EDIT, RESUMING = blocks(PAGE, "python")
+REPLAY, CONFIRM, SUBMIT = blocks(PAGE, "sh")
+STEP = "            optimizer.step()\n"
+
+
+@pytest.fixture
+def _in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
+
+
+def run_script(text: str) -> None:
+    Path("train.py").write_text(text, "utf-8")
+    runpy.run_path("train.py", run_name="__main__")
+
+
+def run_commands(block: str) -> str:
+    printed = ""
+    for line in block.splitlines():
+        result = CliRunner().invoke(solvent, shlex.split(line)[1:])
+        assert result.exit_code == 0, result.output
+        printed += result.output
+    return printed
+
+
+def assert_same_weights(one: str, other: str) -> None:
+    torch.testing.assert_close(*(load_file(f"{name}/model.safetensors") for name in (one, other)), rtol=0, atol=0)
+
+
+@pytest.mark.extended
+def test_the_first_example_replays() -> None:
+    run_script(SCRIPT)
+    assert "Verified model" in run_commands(REPLAY)
+
+
+@pytest.mark.extended
+def test_the_edit_is_refused_as_shown() -> None:
+    with pytest.raises(SolventError) as refusal:
+        run_script(SCRIPT.replace(STEP, EDIT + STEP))
+    [shown] = blocks(PAGE, "text")
+    assert_shown(shown, str(refusal.value))
+    assert str(refusal.value).startswith(shown.partition(" the loop")[0]), "the update and the line are as shown"
+    assert [path.name for path in Path().glob("model*")] == ["model-until-update-20"]
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_a_resumed_script_ends_as_an_uninterrupted_one_and_is_confirmed() -> None:
+    run_script(SCRIPT)
+    os.rename("model", "uninterrupted")
+    resuming = SCRIPT.partition("with solvent.record")[0] + RESUMING
+    with pytest.raises(ZeroDivisionError):
+        run_script(resuming.replace(STEP, STEP + "            1 / (epoch - 2)\n"))
+    run_script(resuming)
+    assert_same_weights("model", "uninterrupted")
+
+    os.remove("checkpoint.pt")
+    assert "Verified model" in run_commands(CONFIRM)
+
+
+@pytest.mark.story
+@pytest.mark.thorough
+def test_a_network_certifies_the_same_bits(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SOLVENT_URL", url)
+    run_script(SCRIPT)
+    run_commands(SUBMIT)
+    assert_same_weights("model", "audited")
