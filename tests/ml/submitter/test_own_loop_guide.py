@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import runpy
 import shlex
 from pathlib import Path
@@ -68,14 +67,14 @@ def test_the_edit_is_refused_as_shown() -> None:
 @pytest.mark.thorough
 def test_a_resumed_script_ends_as_an_uninterrupted_one_and_is_confirmed() -> None:
     run_script(SCRIPT)
-    os.rename("model", "uninterrupted")
+    Path("model").rename("uninterrupted")
     resuming = SCRIPT.partition("with solvent.record")[0] + RESUMING
     with pytest.raises(ZeroDivisionError):
         run_script(resuming.replace(STEP, STEP + "            1 / (epoch - 2)\n"))
     run_script(resuming)
     assert_same_weights("model", "uninterrupted")
 
-    os.remove("checkpoint.pt")
+    Path("checkpoint.pt").unlink()
     assert "Verified model" in run_commands(CONFIRM)
 
 

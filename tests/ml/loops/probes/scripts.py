@@ -144,8 +144,9 @@ class Script:
 
         def recording(model: nn.Module, optimizer: torch.optim.Optimizer) -> AbstractContextManager[Any]:
             given.extend((model, optimizer))
+            manager = context(model, optimizer)
             watch()
-            return context(model, optimizer)
+            return manager
 
         try:
             runpy.run_path(

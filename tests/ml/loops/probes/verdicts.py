@@ -145,7 +145,8 @@ def _judge_folder(script: Script, run: Run, folder: Path, updates: int | None) -
 
     errors = _measure_distances(select(run), select(plain))
     movements = _measure_distances(plain.states[0], select(plain))
-    drifts = _measure_distances(select(noisy), select(plain))
+    noise = {name: noisy.states[0][name].double() - start for name, start in plain.states[0].items()}
+    drifts = _measure_distances({name: one - noise.get(name, 0) for name, one in select(noisy).items()}, select(plain))
     sizes = _measure_distances({}, select(plain))
     shares = {}
     for name, error in errors.items():
