@@ -25,7 +25,7 @@ from tests.ml.loops.probes.idioms import IDIOMS, Idiom
 from tests.ml.loops.probes.recipes import UPDATES, Recipe
 from tests.ml.loops.probes.scripts import NAME, Run, Script, State
 
-TOLERANCE = 2e-3
+TOLERANCE = 2e-4
 """The share of a tensor's movement by which it may be off."""
 ROUNDING = 1e-6
 """The relative noise on the weights of a second plain run, which shows what rounding alone does."""
