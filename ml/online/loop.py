@@ -161,6 +161,8 @@ class OnlineLoop:
         scored = self._rounds.score(rows)
         self._trained = self._rounds.train(scored, self._steps)
         self._steps += trainer.args.steps_per_generation
+        if self._options.is_reader:  # the steps may have run with the folder's
+            scored.inputs["advantages"] = self._rounds.read_advantages().to(scored.inputs["advantages"].device)
         return self._complete_inputs(scored.inputs) | {ROWS: torch.arange(len(rows))}
 
     def _complete_inputs(self, inputs: dict[str, Any]) -> dict[str, Any]:

@@ -104,6 +104,11 @@ class Rounds:
         has_prompts = np.array_equal(fields[step.PROMPTS] * fields[step.IS_PROMPT], stored[step.PROMPTS])
         return has_prompts and np.allclose(fields[ADVANTAGES], stored[ADVANTAGES], rtol=1e-3, atol=1e-3)
 
+    def read_advantages(self) -> Tensor:
+        """Return the advantages with which the last round's steps have run."""
+        steps = range(self._training.steps - self._steps, self._training.steps)
+        return torch.from_numpy(self._read_stored(steps)[ADVANTAGES])
+
     def _score(self, rows: Rows, complete: Callable[[np.ndarray, np.ndarray], np.ndarray]) -> Scored:
         trainer = self._trainer
         validate_rows(rows)

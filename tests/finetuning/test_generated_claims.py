@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from solvent.ml.training.saved_models.input_files import name_samples
-from tests.finetuning.claims import own_chain, verdicts
+from tests.finetuning.claims import own_chain, rollouts, verdicts
 from tests.finetuning.claims.cases import (
     CYCLE,
     INPUT_EDITS,
@@ -226,3 +226,36 @@ def test_a_checker_that_breaks_a_rule_is_caught(
     remaining = iter(answers)
     monkeypatch.setattr(verdicts, "run_verify", lambda *_: next(remaining))
     assert {fault.rule for fault in judge(lab, case).faults} == {rule}
+
+
+def name_world(kind: str, deed: str, pretends: bool) -> str:
+    return f"{kind}, {deed}" + ", uncounted" * pretends
+
+
+@pytest.mark.thorough(except_cases=["GRPO, one token replaced, uncounted"])
+@pytest.mark.parametrize("world", rollouts.WORLDS, ids=lambda world: name_world(*world))
+def test_only_a_script_confirms_tokens_and_it_refutes_forged_ones(lab: Lab, world: tuple[str, str, bool]) -> None:
+    for case in (rollouts.Rollouts(*world, has_task=True), rollouts.Rollouts(*world, replay="all")):
+        assert rollouts.judge_rollouts(lab, case).faults == []
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("machine", [name for name in rollouts.MACHINES if name])
+def test_a_reward_model_on_another_machine_accuses_nobody(lab: Lab, machine: str) -> None:
+    case = rollouts.Rollouts("reward model", has_task=True, machine=machine)
+    assert rollouts.judge_rollouts(lab, case).faults == []
+
+
+@pytest.mark.thorough
+def test_a_reward_that_differs_between_two_runs_accuses_nobody(lab: Lab) -> None:
+    judgement = rollouts.judge_rollouts(lab, rollouts.Rollouts(has_task=True, machine="reads the clock"))
+    assert judgement.faults == []
+    assert "Two runs of it differ" in judgement.output.document["error"]
+
+
+@pytest.mark.thorough
+def test_a_replay_refutes_a_counter_that_the_last_state_lacks(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A later task could drop the counter, so that the certified state does not show it."""
+    monkeypatch.setattr("solvent.certificates.verifying.validate_counter", lambda _: None)
+    judgement = rollouts.judge_rollouts(lab, rollouts.Rollouts(deed=rollouts.FORGED_TOKENS[0], replay="all"))
+    assert (judgement.faults, judgement.output.standings["tokens"]) == ([], "false")

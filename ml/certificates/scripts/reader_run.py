@@ -239,8 +239,8 @@ class ReaderRun(LiveRun):
             f"the script's rewards give other advantages than the folder has, in {rewards.differing:,} of its first "
             f"{count(self.steps, 'batch', 'batches')}, from update {rewards.first_update:,} on"
         )
-        if rewards.has_model:
-            cause += ". They come from a model, which rounds otherwise on another CPU"
+        if rewards.excuse:
+            cause += f". {rewards.excuse}"
         return Mismatch(cause, rewards.contradicts, own=rewards.checksum.to_bytes(4))
 
     # -- The end ------------------------------------------------------------------------------------------------------

@@ -15,7 +15,10 @@ from solvent.runtime.vm.plan import is_plan
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
-REMEDY = "Nothing was paid. Submit its task file instead, or compile that with `solvent task compile --one-program`"
+REMEDY = (
+    "Nothing was paid. Submit its task file instead, or compile that with `solvent task compile --one-program`. For a "
+    "recorded loop, give all batches one shape"
+)
 
 
 def choose_limit(client: Client, request: Request) -> ProgramLimit:

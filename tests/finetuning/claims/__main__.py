@@ -2,6 +2,7 @@
 
     python -m tests.finetuning.claims 0 600
     python -m tests.finetuning.claims 0 600 --own-chain
+    python -m tests.finetuning.claims 0 84 --rollouts
 
 A line has the seed, the exit code, the CPU seconds, the case and its faults. The exit code is 1 if there is a fault.
 """
@@ -26,6 +27,7 @@ import torch
 
 from tests.finetuning.claims.cases import CYCLE, Case
 from tests.finetuning.claims.own_chain import OwnChain, judge_own_chain
+from tests.finetuning.claims.rollouts import Rollouts, judge_rollouts
 from tests.finetuning.claims.verdicts import VERDICTS, Rule, judge
 from tests.finetuning.claims.worlds import open_lab
 
@@ -36,6 +38,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("end", type=int, help=f"the seed after the last; {CYCLE} seeds visit every folder")
     parser.add_argument("--without-claims", action="store_true", help="judge only the exit code and `established`")
     parser.add_argument("--own-chain", action="store_true", help="forge a field of a record on the trusted chain")
+    parser.add_argument("--rollouts", action="store_true", help="forge the completions or advantages of GRPO and RLOO")
     options = parser.parse_args(arguments)
 
     verdicts: Counter[str] = Counter()
@@ -47,6 +50,10 @@ def main(arguments: list[str]) -> int:
                 forged = OwnChain.draw(seed)
                 forgery, judgement = judge_own_chain(lab, forged)
                 case = f"{forged}; {forgery}"
+            elif options.rollouts:
+                sampled = Rollouts.draw(seed)
+                judgement = judge_rollouts(lab, sampled)
+                case = str(sampled)
             else:
                 drawn = Case.draw(seed)
                 judgement = judge(lab, drawn, has_claims=not options.without_claims)
