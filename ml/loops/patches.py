@@ -115,6 +115,11 @@ def is_recording() -> bool:
     return _THREAD.is_recording
 
 
+def count_recordings() -> int:
+    """Return how many threads are within `watching`."""
+    return len(_WATCHES)
+
+
 @contextmanager
 def watching(watch: Watch) -> Iterator[None]:
     """Run a watch in this block, with the patches."""

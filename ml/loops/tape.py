@@ -31,6 +31,7 @@ from solvent.ml.loops.functions import (
     with_index_tensors,
 )
 from solvent.ml.loops.masks import Masks
+from solvent.ml.loops.patches import count_recordings
 
 WATCHED_DRAWS = 256
 """How many draws back a repeated state of PyTorch's generator is noticed."""
@@ -293,6 +294,9 @@ class Tape:
         if masks.stream > first:
             call.draws = Draws(masks.step, range(first, masks.stream))
             token = int(torch.empty((), dtype=torch.int64).random_())
+            if count_recordings() > 1:  # the compiler of another thread restores the generator that they share
+                self._tokens.clear()
+                return result
             if token in self._tokens:
                 call.operands.append(Operand(Fault(REWOUND, call.line)))
             self._tokens.append(token)

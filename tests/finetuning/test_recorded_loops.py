@@ -49,6 +49,7 @@ def train_language_model(recorder: Recorder) -> list[float]:
     return log
 
 
+@pytest.mark.extended
 @pytest.mark.thorough
 def test_a_loop_with_accelerate_trains_as_without_the_block(tmp_path: Path) -> None:
     assert_as_in_pytorch(train_language_model, tmp_path / "model")
