@@ -45,10 +45,6 @@ class LiveTraining(Protocol):
     def updates(self) -> int:
         """The whole updates that are done."""
 
-    @property
-    def name(self) -> str:
-        """The name of the journal, for `resume`."""
-
     def prepare(self, batch: LiveBatch, count: int = 1) -> None:
         """Compile the program for such a batch, if there is none. It only counts once a step has run it."""
 
@@ -68,8 +64,8 @@ class LiveTraining(Protocol):
     def save(self) -> None:
         """Let a later process `resume` from the last whole update. Call it when the caller writes a checkpoint."""
 
-    def resume(self, name: str | None = None, update: int | None = None) -> bool:
-        """Before any step, continue a journal: the named one after an update, or any that has the objects' state.
+    def resume(self) -> bool:
+        """Before any step, continue a saved journal that has the state of the model and the optimizer.
 
         Returns whether there is one. Otherwise the task starts from the model's weights and the optimizer's state.
         """

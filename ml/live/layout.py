@@ -34,11 +34,6 @@ class Cut(NamedTuple):
     row_shape: Shape
 
     @property
-    def row_bytes(self) -> int:
-        """The size of a row."""
-        return math.prod(self.row_shape) * DTYPES[self.dtype].itemsize
-
-    @property
     def region(self) -> tuple[slice, ...]:
         """Where the rows lie in a stored batch, which may be larger along each axis."""
         return tuple(map(slice, (self.rows, *self.row_shape)))

@@ -75,8 +75,8 @@ def find_update(engine: Engine, candidates: list[int], mirrors: Mapping[str, Ten
     return found
 
 
-def resume_journal(folder: Path, setup: LiveSetup, objects: str, update: int | None) -> Resumed | None:
-    """Continue a journal after an update, or else after the one that has the objects' state; None if it has none.
+def resume_journal(folder: Path, setup: LiveSetup, objects: str) -> Resumed | None:
+    """Continue a journal after the update that has the objects' state; None if it has none.
 
     :param objects: the result of `describe_objects`.
     """
@@ -88,7 +88,7 @@ def resume_journal(folder: Path, setup: LiveSetup, objects: str, update: int | N
         try:
             if Journal.read_facts(folder).get("objects") != objects:
                 return None
-            found = _find_state(Journal.open(folder), setup, update)
+            found = _find_state(Journal.open(folder), setup)
         except DAMAGE as error:
             warn_user(f"A saved recording of this model cannot be continued, and is left out: {error}")
             return None
@@ -129,21 +129,13 @@ def _cut(engine: Engine, step: int, update: int) -> None:
         engine.adopt(join_live_programs(journal.programs, engine.first.record.init))
 
 
-def _find_state(journal: Journal, setup: LiveSetup, update: int | None) -> tuple[Engine, int] | None:
-    mirrors = list_mirrors(setup.model, setup.optimizer)
-    if update is None:
-        candidates = [own for own in list_candidates(journal, setup.model) if _has_counts(journal, setup, own)]
-    else:
-        candidates = [update] if 1 <= update <= len(journal.list_update_ends()) else []
+def _find_state(journal: Journal, setup: LiveSetup) -> tuple[Engine, int] | None:
+    candidates = [own for own in list_candidates(journal, setup.model) if _has_counts(journal, setup, own)]
     if not candidates:
         return None
     journal.validate()
-    engine = open_engine(journal)
-    if update is not None:  # the caller takes the rest from the state
-        engine.reach(int(journal.list_update_ends()[update - 1]))
-        changing = engine.list_changing()
-        mirrors = {name: tensor for name, tensor in list_mirrors(setup.model).items() if name not in changing}
-    found = find_update(engine, candidates, mirrors)
+    engine = _open_engine(journal)
+    found = find_update(engine, candidates, list_mirrors(setup.model, setup.optimizer))
     return None if found is None else (engine, found)
 
 
@@ -163,7 +155,7 @@ def _has_counts(journal: Journal, setup: LiveSetup, update: int) -> bool:
     return True
 
 
-def open_engine(journal: Journal) -> Engine:
+def _open_engine(journal: Journal) -> Engine:
     """Return an engine for a saved journal. Raises `ValueError` if its first weights are damaged."""
     first = Bundle.open(journal.folder / FIRST_FOLDER)
     if describe_start(first) != journal.facts["start"]:

@@ -45,8 +45,9 @@ class LiveSetup:
     """The folder that the caller means to write."""
     include_data: bool = False
     kept: Mapping[str, torch.Tensor] = field(default_factory=dict)
-    """Further state, by its whole name, such as a counter or a teacher's weight. The name has no prefix ``model.``.
-    A loss finds these among its batch's fields, and may change them in place. It is read at the first step."""
+    """Further state, by its whole name, such as a counter. The name has no prefix ``model.``.
+    A loss finds these among its batch's fields, and may change them in place. A resumed training has the
+    values of its journal."""
     has_reports: bool = False
     """Whether steps also report the gradient norm, and the tensors that the loss marks as reported."""
     processor: Any = None

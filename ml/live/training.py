@@ -6,7 +6,6 @@ The `Catalog` has the program for a batch, the `Engine` runs it, and the `Journa
 from __future__ import annotations
 
 import os
-import re
 import secrets
 import shutil
 import tempfile
@@ -36,12 +35,11 @@ from solvent.ml.live.journal_folders import (
     Lock,
     create_folder,
     delete_journal,
-    journals_folder,
     list_saved,
     prune_journals,
 )
 from solvent.ml.live.limits import Disk, Length
-from solvent.ml.live.mirrors import MODEL, Marker, find_different, list_mirrors
+from solvent.ml.live.mirrors import MODEL, Marker, list_mirrors
 from solvent.ml.live.plan import LiveProgram, Plan, join_live_programs
 from solvent.ml.live.terms import DiskTooSmall, LiveBatch, LiveSetup, StepRefused, TooManyPrograms
 from solvent.ml.local.folders import write_local_folder
@@ -93,10 +91,6 @@ class LiveRun:
         self._marker: Marker | None = None
         self._length = Length()
         self._disk = Disk(self.setup)
-
-    @property
-    def name(self) -> str:
-        return self._journal.folder.name
 
     @property
     def steps(self) -> int:
@@ -197,8 +191,6 @@ class LiveRun:
         index = known.index((program.code, program.cuts)) if (program.code, program.cuts) in known else len(known)
         plan = engine.plan if index < len(known) else self._extend_plan(program)
         self._length.validate(journal, plan, index)
-        if not self._indices and self.steps:
-            self._validate_resumed()
         if self.setup.certify is not None and not self.setup.include_data:
             require_no_rows_in(program.checked, rows)
         if plan is not engine.plan:
@@ -232,14 +224,6 @@ class LiveRun:
                 )
         return join_live_programs(programs, engine.first.record.init)
 
-    def _validate_resumed(self) -> None:
-        """The caller may have named its further state only after `resume`."""
-        engine = self._reach(self.steps)
-        changing = engine.list_changing()
-        frozen = {name: tensor for name, tensor in self.setup.kept.items() if name not in changing}
-        if name := find_different(frozen, engine.state):
-            raise StepRefused(f"{name} has other values than in the recording that this training continues")
-
     # -- Saving and resuming ------------------------------------------------------------------------------------------
 
     def save(self) -> None:
@@ -253,15 +237,12 @@ class LiveRun:
         if not self._position and self._engine.step == self.steps:
             self._engine.save(STOP_SECONDS, is_interim=False)
 
-    def resume(self, name: str | None = None, update: int | None = None) -> bool:
+    def resume(self) -> bool:
         if self.steps:
             raise InvalidRequest("a live training can only resume before its first step")
-        if name is not None and not re.fullmatch("[0-9a-f]{32}", name):
-            raise InvalidRequest(f"{name!r} is not the name of a recording")
         folders = list_saved() if self._is_kept else []
-        folders = [folder for folder in folders if name is None or folder == journals_folder() / name]
         objects = resuming.describe_objects(self.setup) if folders else ""
-        found = (resuming.resume_journal(folder, self.setup, objects, update) for folder in folders)
+        found = (resuming.resume_journal(folder, self.setup, objects) for folder in folders)
         resumed = next(filter(None, found), None)
         if resumed is None:
             return False

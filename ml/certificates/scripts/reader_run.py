@@ -105,7 +105,7 @@ class ReaderRun(LiveRun):
 
     # -- The start ----------------------------------------------------------------------------------------------------
 
-    def resume(self, name: str | None = None, update: int | None = None) -> bool:
+    def resume(self) -> bool:
         differing = [] if self.steps else self._take_first_weights(self.setup)  # the block may have set them
         if differing and self._is_following:
             self._differ(Mismatch(OTHER_START.format(show_some(differing))))

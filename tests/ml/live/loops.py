@@ -53,6 +53,10 @@ class Loop:
         model = build_model()
         return cls(model, make(model.parameters(), lr=0.01), **options)
 
+    @property
+    def journal(self) -> Path:
+        return self.live._journal.folder
+
     def update(self, *batches: LiveBatch) -> None:
         """Make an update, and note how far PyTorch's is from it, as a share of the weights' movement."""
         before = nn.utils.parameters_to_vector(self.model.parameters()).detach()

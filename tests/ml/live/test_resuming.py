@@ -48,11 +48,11 @@ def test_a_resumed_training_is_the_uninterrupted_one(has_states: bool) -> None:
         shutil.rmtree(states_folder())
 
     second = resume(checkpoint)
-    assert (second.live.updates, second.live.name, second.live.setup.seed) == (5, first.live.name, 5)
+    assert (second.live.updates, second.journal, second.live.setup.seed) == (5, first.journal, 5)
     second.run(range(5, 10))
 
     assert second.finish().result.task == whole
-    assert (journals_folder() / second.live.name / "rows-f32-40").stat().st_size == ROWS.nbytes
+    assert (second.journal / "rows-f32-40").stat().st_size == ROWS.nbytes
 
 
 @pytest.mark.thorough
@@ -68,7 +68,7 @@ def test_resuming_an_earlier_checkpoint_leaves_the_later_one_its_journal() -> No
 
     branch = resume(early)
     branch.update(take(range(3)))
-    assert branch.live.name != first.live.name
+    assert branch.journal != first.journal
     assert branch.largest_gap < 1e-3
     branch.finish()
     branch.live.close()
@@ -94,10 +94,6 @@ def test_only_the_same_weights_and_optimizer_resume() -> None:
         other.restore(checkpoint)
         list_mirrors(other.model, other.optimizer)[edited].detach()[0, 1] += 1
         assert not other.live.resume()
-    named = Loop.of()
-    assert not named.live.resume(first.live.name, 3)
-    assert named.live.resume(first.live.name, 2)
-    assert torch.equal(torch.from_numpy(named.live.state()["model.0.weight"]), checkpoint[0]["0.weight"])
 
 
 @pytest.mark.thorough
@@ -107,7 +103,7 @@ def test_a_damaged_journal_is_not_continued(name: str) -> None:
     first.run(range(2))
     checkpoint = first.checkpoint()
     first.live.close()
-    path = journals_folder() / first.live.name / name
+    path = first.journal / name
     content = bytearray(path.read_bytes())
     content[-20] ^= 1
     path.write_bytes(content)
@@ -143,7 +139,7 @@ def test_only_saved_journals_outlast_their_training() -> None:
     assert prune_journals(0) == 0
     unsaved.live.close()
     saved.live.close()
-    assert [folder.name for folder in journals_folder().iterdir()] == [saved.live.name]
+    assert list(journals_folder().iterdir()) == [saved.journal]
 
     assert prune_journals(2**30) == prune_journals(0, kept_count=1) == 0
     assert prune_journals(0) > 0
