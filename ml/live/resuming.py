@@ -26,10 +26,15 @@ from solvent.ml.live.terms import LiveSetup
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.errors import SolventError
 from solvent.runtime.trees import hash_tagged
+from solvent.text.terminal import print_line
 from solvent.text.user_warnings import warn_user
 
 DAMAGE = (OSError, ValueError, LookupError, TypeError, SolventError)
 """What reading a damaged journal raises."""
+NO_CONSENT = (
+    "The model has the state of a saved recording, whose rows were kept out of {}. `include_data` would publish them, "
+    "so a new certificate begins with the present weights."
+)
 
 
 class Resumed(NamedTuple):
@@ -95,14 +100,26 @@ def resume_journal(folder: Path, setup: LiveSetup, objects: str) -> Resumed | No
         if found is None:
             return None
         engine, update = found
+        if setup.include_data and (others := set(engine.journal.facts.get("withheld_from", ())) - {str(setup.certify)}):
+            print_line(NO_CONSENT.format(min(others)))
+            return None
         step = int(engine.journal.list_update_ends()[update - 1])
         engine.reach(step)
         if update < engine.journal.facts["saved_updates"]:  # another checkpoint may continue the later ones
             lock = _move_to_copy(engine)
         else:
             stack.pop_all()
+    note_consent(engine.journal, setup)
     _cut(engine, step, update)
     return Resumed(engine, lock, update)
+
+
+def note_consent(journal: Journal, setup: LiveSetup) -> None:
+    """Note the folder that a training keeps its rows out of. Only a call for that same folder may publish them."""
+    folders = set(journal.facts.get("withheld_from", ()))
+    if setup.certify is not None:
+        folders.add(str(setup.certify))
+    journal.facts["withheld_from"] = [] if setup.include_data else sorted(folders)
 
 
 def _move_to_copy(engine: Engine) -> Lock:

@@ -163,6 +163,7 @@ class LiveRun:
             "objects": resuming.describe_objects(self.setup),
             "start": resuming.describe_start(first),
         }
+        resuming.note_consent(self._journal, self.setup)
         self._marker = resuming.build_marker(self._journal, self.setup.model)
         self._engine = Engine(self._journal, first, self.setup.seed, plan)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -94,6 +95,26 @@ def test_only_the_same_weights_and_optimizer_resume() -> None:
         other.restore(checkpoint)
         list_mirrors(other.model, other.optimizer)[edited].detach()[0, 1] += 1
         assert not other.live.resume()
+
+
+def test_rows_that_one_folder_withholds_are_not_published_in_another(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    private = Loop.of(certify=tmp_path / "private")
+    private.run(range(1))
+    checkpoint = private.checkpoint()
+    private.live.close()
+
+    def continues(folder: str) -> bool:
+        loop = Loop.of(certify=tmp_path / folder, include_data=True)
+        loop.restore(checkpoint)
+        with closing(loop.live):
+            return loop.live.resume()
+
+    assert not continues("public")
+    assert f"kept out of {tmp_path / 'private'}" in "".join(capsys.readouterr())
+    assert continues("private")
+    assert continues("public")
 
 
 @pytest.mark.thorough
