@@ -141,6 +141,7 @@ def _cut(engine: Engine, step: int, update: int) -> None:
         engine.saved.delete(later)
     journal.keep(step)
     journal.facts["saved_updates"] = update
+    journal.facts["ends"] = {task: steps for task, steps in journal.facts.get("ends", {}).items() if steps <= step}
     journal.save()
     if len(journal.programs) < len(engine.plan.programs):
         engine.adopt(join_live_programs(journal.programs, engine.first.record.init))

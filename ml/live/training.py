@@ -5,6 +5,7 @@ The `Catalog` has the program for a batch, the `Engine` runs it, and the `Journa
 
 from __future__ import annotations
 
+import math
 import os
 import secrets
 import shutil
@@ -47,6 +48,7 @@ from solvent.ml.local.run import SAVE_SECONDS, STOP_SECONDS, Finished
 from solvent.ml.training.bundle import save_hyperparameters, save_seed
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.hashing import hash_tensors
+from solvent.ml.training.saved_models.folder_update import EarlierResult
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import ENDS, SCALE, WEIGHT
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -298,12 +300,17 @@ class LiveRun:
             ownership.validate_result(folder, {task.final_root, *map(bytes.fromhex, written)})
         require_no_rows(bundle, False, self.setup.include_data)
         written.append(task.final_root.hex())
+        # An earlier end of these very steps needs no backup. Otherwise a block for each epoch would leave one each.
+        ends = journal.facts.setdefault("ends", {})
+        earlier = EarlierResult.read(folder)
+        is_passed = earlier is not None and ends.get((earlier.task_id or b"").hex(), math.inf) < task.spec.steps
+        ends[task.id.hex()] = task.spec.steps
         with _writing(journal):
             if (journal.folder / MANIFEST_FILE).exists():  # a training that resumes may replace this model
                 journal.save()
             loss = float(journal.collect("loss")[task.spec.steps - 1])
         include_data = self.setup.include_data
-        write_local_folder([finished.result], finished.state, folder, include_data, warn=print_line, final_loss=loss)
+        write_local_folder([finished.result], finished.state, folder, include_data, is_passed, print_line, loss)
 
     def close(self) -> None:
         if self._engine is not None:

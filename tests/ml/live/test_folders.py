@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from solvent.certificates.evidence import InvalidCertificate
 from solvent.cli.root import solvent
+from solvent.machine.directories import data_path
 from solvent.ml.certificates.verifying import verify_by_replay
 from tests.ml.live.loops import Loop, batch_at
 
@@ -52,3 +53,23 @@ def test_a_run_without_consent_takes_the_rows_back(tmp_path: Path) -> None:
     certify(tmp_path / "model", 9, include_data=False)
 
     assert not list((tmp_path / "model/reproduce/inputs").glob("data-*"))
+
+
+def test_only_a_model_that_the_training_has_not_passed_through_is_backed_up(tmp_path: Path) -> None:
+    def run_block(checkpoint: tuple[object, object] | None, steps: range) -> tuple[object, object]:
+        loop = Loop.of(certify=tmp_path / "model", include_data=True)
+        if checkpoint is not None:
+            loop.restore(checkpoint)
+            assert loop.live.resume()
+        loop.run(steps)
+        checkpoint = loop.checkpoint()
+        loop.live.finish(folder=tmp_path / "model")
+        loop.live.close()
+        return checkpoint
+
+    first = run_block(None, range(1))
+    run_block(first, range(1, 2))
+    assert not data_path("replaced").exists()
+
+    run_block(first, range(3, 5))
+    assert len(list(data_path("replaced").glob("*/model.safetensors"))) == 1
