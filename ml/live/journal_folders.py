@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 import shutil
 import threading
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, NamedTuple
@@ -17,6 +18,8 @@ from solvent.ml.local.saved_states import SavedStates, states_folder
 MANIFEST_FILE = "manifest.json"
 """Describes the part of a journal that was saved. A folder without it cannot be resumed."""
 LOCK_FILE = "lock"
+ABANDONED_SECONDS = 7 * 24 * 3600
+"""Without locks, a journal counts as in use until it has not been written for so long."""
 
 _held: set[Path] = set()
 """The journals of this process. A lock that is not inherited excludes only other processes."""
@@ -28,6 +31,8 @@ class Lock(NamedTuple):
 
     folder: Path
     file: IO[bytes]
+    is_enforced: bool
+    """False if the file system has no locks. Another process may then use the journal too."""
 
     def release(self) -> None:
         """Let others use the journal."""
@@ -58,15 +63,19 @@ def lock_folder(folder: Path) -> Lock | None:
             file = (folder / LOCK_FILE).open("r+b")
         except OSError:
             return None
+        is_enforced = True
         try:
             lock_file(file, is_inherited=False)  # a loader's workers may outlive the training
         except BlockingIOError:
             file.close()
             return None
-        except OSError:  # the file system has no locks
-            pass
+        except OSError:
+            is_enforced = False
+        if not (folder / LOCK_FILE).exists():  # whoever had the lock has deleted the journal
+            file.close()
+            return None
         _held.add(folder)
-    return Lock(folder, file)
+    return Lock(folder, file, is_enforced)
 
 
 def list_saved() -> list[Path]:
@@ -89,7 +98,7 @@ def delete_journal(folder: Path) -> None:
     shutil.rmtree(folder, ignore_errors=True)
 
 
-def prune_journals(limit: int, kept_count: int = 0) -> int:
+def prune_journals(limit: float, kept_count: int = 0) -> int:
     """Delete the journals that no training uses, and that were never saved or exceed ``limit`` bytes, the oldest first.
 
     Returns the bytes freed. The latest ``kept_count`` saved ones stay in any case.
@@ -104,7 +113,15 @@ def prune_journals(limit: int, kept_count: int = 0) -> int:
     freed = 0
     for folder in unwanted:
         if lock := lock_folder(folder):
-            freed += measure_size(folder)
-            delete_journal(folder)
+            is_newly_saved = folder not in saved and (folder / MANIFEST_FILE).exists()
+            if not is_newly_saved and (lock.is_enforced or _is_abandoned(folder)):
+                freed += measure_size(folder)
+                delete_journal(folder)
             lock.release()
     return freed
+
+
+def _is_abandoned(folder: Path) -> bool:
+    with suppress(OSError):  # a file has just been replaced
+        return all(time.time() - path.stat().st_mtime > ABANDONED_SECONDS for path in folder.iterdir())
+    return False

@@ -105,7 +105,8 @@ def resume_journal(folder: Path, setup: LiveSetup, objects: str) -> Resumed | No
             return None
         step = int(engine.journal.list_update_ends()[update - 1])
         engine.reach(step)
-        if update < engine.journal.facts["saved_updates"]:  # another checkpoint may continue the later ones
+        # Another checkpoint may continue the later updates, or another process this one.
+        if update < engine.journal.facts["saved_updates"] or not lock.is_enforced:
             lock = _move_to_copy(engine)
         else:
             stack.pop_all()

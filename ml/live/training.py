@@ -76,8 +76,9 @@ class LiveRun:
         ownership.validate_seed(certify, lambda: {self.setup.seed, *resuming.list_saved_seeds()})
         self.updates = 0
         self._is_kept = is_kept
+        self._limit = read_limit()
         if is_kept:
-            prune_journals(read_limit(), KEPT_JOURNALS)
+            prune_journals(math.inf)  # the saved ones stay until `resume` has looked at them
             folder, lock = create_folder()
         else:
             folder, lock = Path(tempfile.mkdtemp(prefix="solvent-")), None
@@ -159,6 +160,7 @@ class LiveRun:
         assert first is not None
         assert self.setup.seed is not None
         ownership.validate_start(self.setup, first)
+        self._prune()
         plan = join_live_programs([program], first.record.init)
         self._journal.facts |= {
             "seed": self.setup.seed,
@@ -257,8 +259,13 @@ class LiveRun:
         self._catalog = Catalog(self.setup, self._journal)
         self._marker = resuming.build_marker(self._journal, self.setup.model)
         ownership.validate_start(self.setup, resumed.engine.first)
+        self._prune()
         print_line(RESUMING.format(updates=self.updates))
         return True
+
+    def _prune(self) -> None:
+        if self._is_kept:
+            prune_journals(self._limit, KEPT_JOURNALS)
 
     def find_update(self) -> int | None:
         if self._engine is None or not self.updates:

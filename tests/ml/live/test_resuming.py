@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import shutil
 import subprocess
 import sys
@@ -12,7 +13,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from solvent.ml.live import engine, training
+from solvent.ml.live import engine, journal_folders, training
 from solvent.ml.live.journal_folders import journals_folder, prune_journals
 from solvent.ml.live.mirrors import list_mirrors
 from solvent.ml.local.saved_states import states_folder
@@ -165,6 +166,36 @@ def test_only_saved_journals_outlast_their_training() -> None:
     assert prune_journals(2**30) == prune_journals(0, kept_count=1) == 0
     assert prune_journals(0) > 0
     assert not list(journals_folder().iterdir())
+
+
+def test_a_training_resumes_before_it_prunes(monkeypatch: pytest.MonkeyPatch) -> None:
+    first = Loop.of()
+    first.run(range(1))
+    checkpoint = first.checkpoint()
+    first.live.close()
+    monkeypatch.setenv("SOLVENT_CACHE_GIB", "0")
+    monkeypatch.setattr(training, "KEPT_JOURNALS", 0)
+
+    resume(checkpoint).live.close()
+    assert first.journal.exists()
+    Loop.of().run(range(1))
+    assert not first.journal.exists()
+
+
+def test_without_locks_no_journal_is_shared_or_pruned_while_it_may_be_in_use(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(*_: object, **__: object) -> None:
+        raise OSError(errno.ENOLCK, "no locks")
+
+    monkeypatch.setattr(journal_folders, "lock_file", refuse)
+    running = Loop.of()
+    running.run(range(1))
+    monkeypatch.setattr(journal_folders, "_held", set())  # as in another process
+
+    assert prune_journals(0) == 0
+    assert resume(running.checkpoint()).journal != running.journal
+    monkeypatch.setattr(journal_folders, "ABANDONED_SECONDS", -60)
+    prune_journals(0)
+    assert not running.journal.exists()
 
 
 @pytest.mark.thorough
