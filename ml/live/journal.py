@@ -200,7 +200,9 @@ class Journal:
             "programs": [[own.cuts, own.constants, own.skippable] for own in self.programs],
             "files": {name: [file.count, file.compute_checksum()] for name, file in self._files.items()},
         }
-        write_atomically(self.folder / MANIFEST_FILE, json.dumps(manifest).encode(), is_synced=False)
+        for file in self._files.values():  # a manifest that is ahead of one would also lose all earlier checkpoints
+            file.sync()
+        write_atomically(self.folder / MANIFEST_FILE, json.dumps(manifest).encode())
 
     @staticmethod
     def read_facts(folder: Path) -> dict[str, Any]:
@@ -234,7 +236,7 @@ class Journal:
         return journal
 
     def validate(self) -> None:
-        """Raise `ValueError` if a file has changed since the journal was saved, as after a loss of power."""
+        """Raise `ValueError` if a file has changed since the journal was saved."""
         saved = json.loads((self.folder / MANIFEST_FILE).read_bytes())["files"]
         for name, file in self._files.items():
             if [file.count, file.compute_checksum()] != saved.get(name, [0, 0]):

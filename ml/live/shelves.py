@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import mmap
+import os
 import tempfile
 import zlib
 from pathlib import Path
@@ -30,15 +31,24 @@ class LogFile:
         self.count = count
         self._checksum = (0, 0)
         """The bytes that have been summed, and their CRC-32."""
+        self._is_synced = False
         path.touch(0o600)
 
     def write(self, items: np.ndarray, first: int) -> None:
         """Make these the items from ``first`` on. So a write that was interrupted can be repeated."""
+        self._is_synced = False
         with self.path.open("r+b") as file:
             file.seek(first * self.item.itemsize)
             file.write(items.reshape(-1).view(np.uint8).data)
         self.keep(first)
         self.count = first + len(items)
+
+    def sync(self) -> None:
+        """Let the items outlast a loss of power."""
+        if not self._is_synced:
+            with self.path.open("r+b") as file:
+                os.fsync(file.fileno())
+            self._is_synced = True
 
     def keep(self, count: int) -> None:
         """Forget the items after the first ``count``."""

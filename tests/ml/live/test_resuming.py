@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import shutil
 import subprocess
 import sys
@@ -208,6 +209,19 @@ def test_a_model_that_trains_in_half_precision_is_found_by_its_rounded_weights()
             loop.load()
 
     assert loop.live.find_update() == 2
+
+
+def test_a_journal_is_on_the_disk_before_its_manifest_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+    loop = Loop.of()
+    loop.run(range(2))
+    synced = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: synced.append(os.fstat(descriptor).st_ino))
+
+    loop.checkpoint()
+
+    files = {path.name: path.stat().st_ino for path in loop.journal.iterdir() if path.is_file()}
+    before = synced[: synced.index(files.pop(journal_folders.MANIFEST_FILE))]
+    assert {name for name, inode in files.items() if inode not in before} == {journal_folders.LOCK_FILE}
 
 
 KILLED = """
