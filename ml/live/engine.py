@@ -18,6 +18,7 @@ from solvent.ml.live.journal_folders import open_states
 from solvent.ml.live.plan import Plan
 from solvent.ml.local.run import SAVED_BYTES_PER_SECOND, choose_fast_schedules
 from solvent.ml.local.saved_states import prune_states
+from solvent.ml.progress import stage
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
 from solvent.ml.training.job import standalone_job
@@ -130,8 +131,11 @@ class Engine:
             if resident < 0:
                 self._load(0, {})
         assert self.step is not None
-        for done in self.journal.read(range(self.step, target)):
-            self.advance(done.program, done.rows, done.scalars)
+        if steps := range(self.step, target):
+            with stage("repeating recorded steps", len(steps), "steps") as show:
+                for count, done in enumerate(self.journal.read(steps), 1):
+                    self.advance(done.program, done.rows, done.scalars)
+                    show(count)
 
     def _load(self, step: int, tensors: Tensors) -> None:
         """Load a state. A tensor that it lacks still has its first value."""
