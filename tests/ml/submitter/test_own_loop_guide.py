@@ -83,5 +83,5 @@ def test_a_resumed_script_ends_as_an_uninterrupted_one_and_is_confirmed() -> Non
 def test_a_network_certifies_the_same_bits(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SOLVENT_URL", url)
     run_script(SCRIPT)
-    run_commands(SUBMIT)
+    run_commands(SUBMIT.replace("--wait", "--wait --yes"))  # there is no terminal to ask
     assert_same_weights("model", "audited")
