@@ -278,9 +278,9 @@ def _in_plain_float32(trainer: Any) -> Iterator[None]:
 @contextmanager
 def _keeping_dtypes(model: nn.Module) -> Iterator[None]:
     """Narrow the adapters that PEFT widens as it loads them, if no value changes. Their state is found by rounding."""
-    dtypes = {parameter: parameter.dtype for parameter in model.parameters()}
+    dtypes = {name: parameter.dtype for name, parameter in model.named_parameters()}
     yield
-    narrow = {parameter: parameter.data.to(dtype) for parameter, dtype in dtypes.items() if parameter.dtype != dtype}
+    narrow = {own: own.data.to(dtypes[name]) for name, own in model.named_parameters() if own.dtype != dtypes[name]}
     if all(torch.equal(values.to(parameter.dtype), parameter.data) for parameter, values in narrow.items()):
         for parameter, values in narrow.items():
             parameter.data = values
