@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor, nn
@@ -19,7 +19,7 @@ from solvent.ml.capture.frontends.trainers.variables import HOOK_TABLES
 from solvent.ml.capture.stages.prepare import as_traceable
 from solvent.ml.capture.user_step.liger import without_liger
 from solvent.ml.capture.user_step.operation_digest import bytes_of
-from solvent.ml.online.step import discarding_metrics, giving_scores
+from solvent.ml.online.support import OVERRIDABLE
 from solvent.ml.progress import stage
 
 Facts = dict[str, Any]
@@ -37,9 +37,20 @@ SCORE_TOLERANCE = 0.01
 REPORT = "If the trainer and its model are the libraries' own, please report this as a bug"
 
 
+class Batch(NamedTuple):
+    """A batch as TRL has shuffled it, with the exact steps' reports. The loop's backward pass ends in two of them."""
+
+    inputs: Mapping[str, Any]
+    log_probabilities: Tensor
+    entropies: Tensor
+    derivatives: Tensor
+    """Those of the update's loss by the ``log_probabilities``."""
+
+
 def read_settings(trainer: Any) -> Facts:
     """Return what the step programs have fixed: the settings that TRL's loss reads, and those of the model's layers."""
     facts: Facts = {"the trainer's model": id(trainer.model), "the trainer's optimizer": id(trainer.optimizer)}
+    facts |= read_methods(trainer)
     read = (*trainer._compute_loss.__code__.co_names, "mask_truncated_completions", "num_generations", "num_iterations")
     for prefix, owner in (("trainer", trainer), ("args", trainer.args)):
         facts |= _read_plain(prefix, {name: value for name, value in vars(owner).items() if name in read})
@@ -51,6 +62,13 @@ def read_settings(trainer: Any) -> Facts:
         facts[f"{name}.requires_grad"] = parameter.requires_grad
         facts[f"the hooks of {name}"] = list(parameter._backward_hooks or ())
     return facts
+
+
+def read_methods(trainer: Any) -> Facts:
+    """Return the replacements of the methods that Solvent may bypass."""
+    replaced = {name: value for name, value in vars(trainer).items() if callable(getattr(type(trainer), name, None))}
+    facts = {f"trainer.{name}": replaced[name] for name in replaced.keys() - OVERRIDABLE}
+    return facts | {"model.generate": vars(trainer.model).get("generate")}
 
 
 def _read_plain(prefix: str, attributes: Mapping[str, Any]) -> Facts:
@@ -113,9 +131,10 @@ def refusing_gradients(model: nn.Module) -> Iterator[None]:
     raise_caught_refusal()
 
 
-def validate_derivatives(own: Tensor, exact: Tensor, update: int) -> None:
+def validate_derivatives(batch: Batch, update: int) -> None:
     """Raise `UnsupportedTrainer` unless the loop's backward pass weighs each token as the exact steps have."""
-    gap = float((own - exact).abs().max())
+    own = _read_gradient(batch.log_probabilities)
+    gap = float((own - batch.derivatives).abs().max())
     largest = float(own.abs().max())
     if gap > DERIVATIVE_TOLERANCE * largest + DERIVATIVE_ROUNDING:
         raise UnsupportedTrainer(
@@ -124,35 +143,47 @@ def validate_derivatives(own: Tensor, exact: Tensor, update: int) -> None:
         )
 
 
-def compare_update(trainer: Any, batches: Sequence[tuple[Any, Tensor]], weight: float, exact_norm: float) -> None:
-    """Compute an update with TRL's own passes through the model, and raise `UnsupportedTrainer` if it differs.
+def _read_gradient(leaf: Tensor) -> Tensor:
+    return torch.zeros_like(leaf) if leaf.grad is None else leaf.grad
 
-    :param batches: TRL's inputs of each loss, and the log-probabilities that the exact steps have reported for them.
+
+def compare_update(trainer: Any, batches: Sequence[Batch], exact_norm: float) -> None:
+    """Continue the loop's backward passes through TRL's own passes of the model, and compare that with the steps.
+
+    One row at a time needs less memory than a step. Raises `UnsupportedTrainer`.
     """
     model = trainer.model
-    own_scores = trainer._get_per_token_logps_and_entropies
-    gap = 0.0
-    with (
-        stage("comparing an update with TRL's"),
-        as_traceable(model, torch.enable_grad()),
-        without_liger([model]),
-        discarding_metrics(trainer),
-    ):
+    gaps = []
+    with stage("comparing an update with TRL's"), as_traceable(model, torch.enable_grad()), without_liger([model]):
         parameters = [parameter for parameter in model.parameters() if parameter.requires_grad]
         sums = [torch.zeros_like(parameter) for parameter in parameters]
-        for inputs, exact in batches:
-            tokens = torch.cat([inputs["prompt_ids"], inputs["completion_ids"]], 1)
-            mask = torch.cat([inputs["prompt_mask"], inputs["completion_mask"]], 1)
-            own, entropies, _ = own_scores(model, tokens, mask, exact.shape[1], compute_entropy=True)
-            gap = max(gap, float(((own - exact).detach() * inputs["completion_mask"]).abs().max()))
-            with giving_scores(trainer, own, entropies):
-                loss = trainer._compute_loss(model, inputs) * weight
-            gradients = torch.autograd.grad(loss, parameters, materialize_grads=True)
-            for total, gradient in zip(sums, gradients, strict=True):
-                total += gradient
+        for batch in batches:
+            for row in range(len(batch.derivatives)):
+                gap, term = _score_row(trainer, batch, slice(row, row + 1))
+                gaps.append(gap)
+                gradients = torch.autograd.grad(term, parameters, materialize_grads=True)
+                for total, gradient in zip(sums, gradients, strict=True):
+                    total += gradient
         norm = float(torch.stack([total.norm() for total in sums]).norm())
-    if gap > SCORE_TOLERANCE or abs(norm - exact_norm) > NORM_TOLERANCE * norm:
+    if max(gaps) > SCORE_TOLERANCE or abs(norm - exact_norm) > NORM_TOLERANCE * norm:
         raise UnsupportedTrainer(
             f"update {trainer.state.global_step + 1} is not the one that TRL computes: log-probabilities differ by up "
-            f"to {gap:.3g}, and the gradient's norm is {exact_norm:.6g} instead of {norm:.6g}. {REPORT}"
+            f"to {max(gaps):.3g}, and the gradient's norm is {exact_norm:.6g} instead of {norm:.6g}. {REPORT}"
         )
+
+
+def _score_row(trainer: Any, batch: Batch, row: slice) -> tuple[float, Tensor]:
+    """Return how far TRL's log-probabilities of a row are from the exact ones, and a term with the row's gradient."""
+    inputs = batch.inputs
+    is_trained = inputs["completion_mask"][row]
+    tokens = torch.cat([inputs["prompt_ids"][row], inputs["completion_ids"][row]], 1)
+    mask = torch.cat([inputs["prompt_mask"][row], is_trained], 1)
+    has_bonus = batch.entropies.grad is not None
+    own, entropies, _ = trainer._get_per_token_logps_and_entropies(
+        trainer.model, tokens, mask, is_trained.shape[1], compute_entropy=has_bonus
+    )
+    gap = ((own - batch.log_probabilities[row]).detach() * is_trained).abs().max()
+    term = (own * _read_gradient(batch.log_probabilities)[row]).sum()
+    if has_bonus:
+        term = term + (entropies * _read_gradient(batch.entropies)[row]).sum()
+    return float(gap), term

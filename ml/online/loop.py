@@ -87,10 +87,8 @@ class OnlineLoop:
         self._must_compare = options.compares and not options.is_reader
         self._steps = 0
         """The exact steps of the current update."""
-        self._batches: list[tuple[Any, Tensor]] = []
-        """TRL's inputs of the current update's losses, each with its log-probabilities."""
-        self._derivatives: list[Tensor] = []
-        """For each of those, the exact steps' derivatives."""
+        self._batches: list[guard.Batch] = []
+        """Those of the current update whose loss TRL has computed."""
         self._settings: guard.Facts = {}
         self._tensors: guard.Facts = {}
         self._update_options: guard.Facts = {}
@@ -121,8 +119,10 @@ class OnlineLoop:
     @contextmanager
     def _beginning(self, hooks: Mapping[str, Any]) -> Iterator[None]:
         """Open the training after the callbacks' ``on_train_begin``, which may still change the model."""
-        yield
         trainer = self._trainer
+        methods = guard.read_methods(trainer)
+        yield
+        guard.validate_unchanged(methods, guard.read_methods(trainer), self._update, FIXED)
         self._optimizer = hugging_face.unwrap_optimizer(trainer.optimizer)
         _validate_updates(trainer, self._optimizer)
         self.training = self._open_training(self._optimizer)
@@ -192,10 +192,9 @@ class OnlineLoop:
         if ROWS not in inputs:
             return own(model, inputs, *args, **kwargs)
         read = functools.partial(self._read_report, mask=inputs["completion_mask"], rows=inputs[ROWS])
-        log_probabilities = read(step.LOG_PROBABILITIES).requires_grad_()
-        self._batches.append((inputs, log_probabilities))
-        self._derivatives.append(read(step.DERIVATIVES) * self._trained.weight)
-        with step.giving_scores(self._trainer, log_probabilities, read(step.ENTROPIES)):
+        scores = read(step.LOG_PROBABILITIES).requires_grad_(), read(step.ENTROPIES).requires_grad_()
+        self._batches.append(guard.Batch(inputs, *scores, read(step.DERIVATIVES) * self._trained.weight))
+        with step.giving_scores(self._trainer, *scores):
             return own(model, inputs, *args, **kwargs)
 
     # -- An update ----------------------------------------------------------------------------------------------------
@@ -214,7 +213,6 @@ class OnlineLoop:
         self._tensors = guard.read_tensors(self._model, self._optimizer)
         self._steps = 0
         self._batches = []
-        self._derivatives = []
 
     @torch.no_grad()
     def _load_state(self) -> None:
@@ -234,12 +232,11 @@ class OnlineLoop:
         guard.validate_unchanged(self._settings, guard.read_settings(trainer), update, FIXED)
         guard.validate_unchanged(self._tensors, guard.read_tensors(self._model, self._optimizer), update, EXACT)
         guard.validate_unchanged(self._update_options, guard.read_options(trainer, self._optimizer), update, TOO_LATE)
-        for (_, log_probabilities), exact in zip(self._batches, self._derivatives, strict=True):
-            assert log_probabilities.grad is not None
-            guard.validate_derivatives(log_probabilities.grad, exact, update)
-        has_signal = any(inputs["advantages"].abs().max() > guard.SIGNAL for inputs, _ in self._batches)
+        for batch in self._batches:
+            guard.validate_derivatives(batch, update)
+        has_signal = any(batch.inputs["advantages"].abs().max() > guard.SIGNAL for batch in self._batches)
         if self._must_compare and has_signal and not self._rounds.loss.has_dropout:
-            guard.compare_update(trainer, self._batches, self._trained.weight, norm)
+            guard.compare_update(trainer, self._batches, norm)
             self._must_compare = False
 
     @contextmanager

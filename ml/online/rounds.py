@@ -127,7 +127,8 @@ class Rounds:
             with assigning(self._model, generate=own_generate):  # a reward function may ask the model itself
                 rewards: Tensor = own_rewards(*args, **kwargs)
             fields[IS_SCORED] = (~rewards.isnan().all(1)).int().cpu().numpy()
-            return rewards.cpu().double()  # in float32, another CPU would get other advantages
+            # In float32, another CPU would get other advantages. Apple's GPUs have nothing wider.
+            return rewards if rewards.device.type == "mps" else rewards.double()
 
         def skip_model(_: Any, tokens: Tensor, __: Tensor, length: int, *___: Any, **____: Any) -> Any:
             return torch.zeros(len(tokens), length, device=tokens.device), None, None

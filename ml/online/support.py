@@ -9,7 +9,7 @@ import inspect
 from collections.abc import Iterator
 from typing import Any
 
-from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights
+from solvent.ml.capture.frontends.trainers.callers import find_use_of_weights, is_users_hook
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.libraries.replaced_names import validate_replaced_names
 from solvent.ml.capture.frontends.trainers.libraries.training_arguments import validate_arguments
@@ -103,6 +103,10 @@ def _list_refused_parts(trainer: Any) -> Iterator[str]:
             break  # an environment's methods become tools
     if getattr(trainer, "rollout_func", None):
         yield f"`rollout_func` is not supported: {OWN_SAMPLER}. Remove it"
+    model = trainer.model
+    owners = (model, model.get_base_model()) if hasattr(model, "get_base_model") else (model,)
+    if any("generate" in vars(owner) or is_users_hook(owner, "generate") for owner in owners):
+        yield f"the model has a `generate` of its own, but {OWN_SAMPLER}: remove it"
     if hasattr(trainer.processing_class, "tokenizer"):
         yield (
             f"{type(trainer.processing_class).__name__} is not supported, since prompts must be text: pass its "

@@ -114,6 +114,7 @@ def test_a_setting_is_refused_before_training(message: str, tmp_path: Path) -> N
         ("", "num_iterations", 2, "num_iterations"),
         ("", "tools", [print], "`tools`"),
         ("", "environment_factories", {None: object}, "`environment_factory`"),
+        ("model", "generate", print, "a `generate` of its own"),
         ("", "compute_loss", print, "overrides compute_loss"),
     ],
 )
@@ -169,6 +170,7 @@ CHANGES: dict[str, tuple[str, Callable[[Any], Any]]] = {
     "changed lm_head.weight by update 2": ("on_step_end", clamp_weights),
     "changed trainer.epsilon_low": ("on_step_end", lambda trainer: setattr(trainer, "epsilon_low", 0.1)),
     "lm_head.weight.requires_grad": ("on_step_end", lambda trainer: trainer.model.lm_head.requires_grad_(False)),
+    "changed trainer.compute_loss": ("on_train_begin", lambda trainer: setattr(trainer, "compute_loss", print)),
     "generation settings change": ("on_step_end", lambda trainer: setattr(trainer.generation_config, "top_k", 5)),
     "lr of parameter group 0": (
         "on_pre_optimizer_step",
@@ -178,7 +180,7 @@ CHANGES: dict[str, tuple[str, Callable[[Any], Any]]] = {
 }
 
 
-@pytest.mark.thorough(except_cases=["changed lm_head.weight by update 2"])
+@pytest.mark.thorough
 @pytest.mark.parametrize("message", CHANGES)
 def test_a_callback_that_changes_the_training_is_refused(message: str, tmp_path: Path) -> None:
     event, change = CHANGES[message]

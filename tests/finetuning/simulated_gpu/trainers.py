@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
 import torch
+from accelerate.state import AcceleratorState
 from safetensors.torch import load_file
 from torch import Tensor, nn
 from torch.nn import functional
@@ -14,6 +16,7 @@ from transformers import Trainer, TrainerCallback, TrainingArguments
 
 import solvent
 from tests.finetuning import tiny
+from tests.finetuning.online import online_trainers as online
 from tests.finetuning.simulated_gpu.device import GPU
 from tests.finetuning.simulated_gpu.placement import read_state, require_on_gpu
 from tests.support.notebook import Notebook
@@ -116,3 +119,19 @@ def test_a_model_that_is_still_on_the_cpu_is_moved_as_the_trainer_would(notebook
     trainer.model.cpu()
     solvent.train(trainer, **notebook.terms)
     require_on_gpu(trainer.model, trainer.optimizer)
+
+
+def test_an_online_trainer_has_the_weights_that_it_gets_on_the_cpu(tmp_path: Path) -> None:
+    def train(use_cpu: bool) -> Tensor:
+        parts = {"peft_config": online.build_lora()}
+        trainer = online.build(tmp_path, "RLOO", lambda: parts, max_steps=2, use_cpu=use_cpu)
+        solvent.train(trainer, local=True)
+        assert next(trainer.model.parameters()).is_cpu == use_cpu
+        return online.flatten(trainer.model).cpu()
+
+    on_gpu = train(use_cpu=False)
+    AcceleratorState._reset_state(reset_partial_state=True)
+    try:
+        torch.testing.assert_close(on_gpu, train(use_cpu=True))
+    finally:
+        AcceleratorState._reset_state(reset_partial_state=True)
