@@ -235,9 +235,14 @@ class OnlineLoop:
         for batch in self._batches:
             guard.validate_derivatives(batch, update)
         has_signal = any(batch.inputs["advantages"].abs().max() > guard.SIGNAL for batch in self._batches)
-        if self._must_compare and has_signal and not self._rounds.loss.has_dropout:
+        if self._must_compare and has_signal and not self._rounds.loss.has_dropout and self._has_exact_weights():
             guard.compare_update(trainer, self._batches, norm)
             self._must_compare = False
+
+    def _has_exact_weights(self) -> bool:
+        """Return whether the model has the weights that this update began with, and not their rounded values."""
+        trained = (parameter for parameter in self._model.parameters() if parameter.requires_grad)
+        return self.training.updates == 1 or all(parameter.dtype == torch.float32 for parameter in trained)
 
     @contextmanager
     def _saving(self) -> Iterator[None]:
