@@ -93,7 +93,7 @@ class Forecast:
         stored_bytes = sum(size for size in field_totals if size >= LARGE)  # smaller fields stay in memory
         if not stored_bytes or recorded_bytes + stored_bytes <= self._free_bytes:
             return
-        # The disk holds the recording, its stored batches, and their copy in the compiled task.
+        # The disk holds the recording, the compiled task, and a third copy of each field that is padded or converted.
         update_bytes = 3 * max(recorded_bytes / updates, stored_bytes / total)
         raise RecordingTooLarge(
             f"the batches of {total:,} updates take at least {format_size(stored_bytes)}, because every epoch is "

@@ -1,12 +1,14 @@
 """Recordings: the batches of a user's training loop, update by update, exactly as its loss gets them.
 
-A front end runs the loop's data side under `seeded`, and gives what it sees to a `Recorder`. The values go to a
+A front end runs the loop's data side under `seeded`, and gives what it sees to a `Recorder`. Each field goes to a
 temporary file, so a recording may be larger than memory.
 """
 
 from __future__ import annotations
 
+import math
 import random
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -22,8 +24,6 @@ from solvent.ml.samples.sample_fields import Array, as_array
 from solvent.ml.training.datasets.errors import DataMalformed
 from solvent.ml.training.large_arrays import GrowingArray
 
-ALIGNMENT = 16
-"""The multiple of bytes at which each recorded array starts."""
 OwnLoop = Callable[[int, Callable[[float], None], Callable[[], AbstractContextManager[None]]], None]
 """Trains the model for so many updates in the user's own loop, and calls the first function with the loss after each.
 
@@ -60,6 +60,8 @@ class Recording:
     own_loop: OwnLoop | None = None
     generators: tuple[tuple[torch.Generator, torch.Tensor], ...] = ()
     """A loader's own generators, each with its state at the end."""
+    values: Mapping[str, Array] = field(default_factory=dict)
+    """For each field, its values in all batches as one flat array, of which the batches are views."""
 
     @property
     def batches(self) -> list[MicroBatch]:
@@ -74,7 +76,6 @@ class Recording:
 @dataclass(frozen=True, slots=True)
 class _Place:
     offset: int
-    dtype: np.dtype[Any]
     shape: tuple[int, ...]
 
 
@@ -84,15 +85,15 @@ class Recorder:
     def __init__(self, total: int | None = None) -> None:
         self._total, self._size = total, 0
         self._forecast = Forecast(Expected(total))
+        self._files: dict[str, GrowingArray] = {}
+        self._ends: Counter[str] = Counter()
         self._open: list[tuple[dict[str, _Place], float]] = []
         self._updates: list[tuple[list[tuple[dict[str, _Place], float]], tuple[float, ...], tuple[Any, ...]]] = []
         self._first: tuple[dict[str, tuple[str, int]], dict[str, Any]] | None = None
 
     def __enter__(self) -> Recorder:
-        with ExitStack() as stack:
-            self._bytes = stack.enter_context(GrowingArray(np.dtype(np.uint8)))
-            self._advance = stack.enter_context(stage("recording the batches", self._total, "updates"))
-            self._stack = stack.pop_all()
+        self._stack = ExitStack()
+        self._advance = self._stack.enter_context(stage("recording the batches", self._total, "updates"))
         return self
 
     def __exit__(self, *error: Any) -> None:
@@ -119,13 +120,15 @@ class Recorder:
                         "one dtype and number of dimensions, or a constant"
                     )
         self._forecast.add_batch(arrays)
-        self._open.append(({name: self._write(array) for name, array in arrays.items()}, float(weight)))
+        self._open.append(({name: self._write(name, array) for name, array in arrays.items()}, float(weight)))
 
-    def _write(self, array: Array) -> _Place:
-        place = _Place(self._size, array.dtype, array.shape)
-        self._bytes.append(np.ascontiguousarray(array).reshape(-1).view(np.uint8))
-        self._bytes.append(np.zeros(-array.nbytes % ALIGNMENT, np.uint8))
-        self._size += array.nbytes + -array.nbytes % ALIGNMENT
+    def _write(self, name: str, array: Array) -> _Place:
+        if name not in self._files:
+            self._files[name] = self._stack.enter_context(GrowingArray(array.dtype))
+        place = _Place(self._ends[name], array.shape)
+        self._files[name].append(array.reshape(-1))
+        self._ends[name] += array.size
+        self._size += array.nbytes
         return place
 
     def end_update(self, optimizer: torch.optim.Optimizer | None = None) -> None:
@@ -142,14 +145,17 @@ class Recorder:
         """Return the updates that have ended. Raises `DataMalformed` if there are none."""
         if not self._updates or self._first is None:
             raise DataMalformed("the loader yields no batch: with drop_last=True, use a smaller batch size")
-        whole = self._bytes.whole()
+        values = {name: file.whole() for name, file in self._files.items()}
 
         def read(places: Mapping[str, _Place], weight: float) -> MicroBatch:
-            fields = {name: np.ndarray(place.shape, place.dtype, whole, place.offset) for name, place in places.items()}
+            fields = {
+                name: values[name][place.offset : place.offset + math.prod(place.shape)].reshape(place.shape)
+                for name, place in places.items()
+            }
             return MicroBatch(fields, weight)
 
         updates = (Update(tuple(read(*batch) for batch in batches), *rest) for batches, *rest in self._updates)
-        return Recording(tuple(updates), self._first[1], own_loop)
+        return Recording(tuple(updates), self._first[1], own_loop, values=values)
 
 
 def split_fields(batch: Mapping[str, Any]) -> tuple[dict[str, Array], dict[str, Any]]:

@@ -30,7 +30,7 @@ from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.halves import widen_halves
 from solvent.ml.progress import stage
 from solvent.ml.training.checkpoints.metric_log import list_reports
-from solvent.ml.training.datasets.repeated_rows import map_samples
+from solvent.ml.training.datasets.repeated_rows import map_samples, write_all_samples
 from solvent.ml.training.differences import Difference, Kind
 from solvent.ml.training.environment import Environment
 from solvent.ml.training.hashing import hash_tensors
@@ -790,7 +790,7 @@ def save_bundle(
     start: Mapping[str, np.ndarray] | None = None,
 ) -> None:
     """Write a bundle. The record is written last, so a folder that has one is complete."""
-    write_tensors(folder / DATA_FILE, data)
+    write_all_samples(folder / DATA_FILE, dict(data))
     write_tensors(folder / TEST_FILE, test)
     write_atomically(folder / SCALARS_FILE, scalars)
     write_tensors(folder / START_FILE, start or {})

@@ -25,6 +25,10 @@ MAPPED_PAGES_COUNT = threading.Event()
 must, and paging out every batch would only slow training down."""
 
 
+class _TemporaryMapping(mmap.mmap):
+    """A shared mapping of a temporary file, which keeps what was written to a page that is dropped."""
+
+
 def allocate_array(shape: tuple[int, ...], dtype: np.typing.DTypeLike) -> np.ndarray:
     """Allocate an array to be filled. A large one is backed by a temporary file, which is deleted with it."""
     size = element_count(shape) * np.dtype(dtype).itemsize
@@ -32,12 +36,14 @@ def allocate_array(shape: tuple[int, ...], dtype: np.typing.DTypeLike) -> np.nda
         return np.empty(shape, dtype)
     with tempfile.TemporaryFile(prefix="solvent-") as file:
         file.truncate(size)
-        return np.frombuffer(mmap.mmap(file.fileno(), size), dtype).reshape(shape)
+        return np.frombuffer(_TemporaryMapping(file.fileno(), size), dtype).reshape(shape)
 
 
 def page_out(array: np.ndarray | memoryview) -> None:
-    """Drop the pages of a read-only, memory-mapped file from this process. They come back when they are read."""
-    if (mapping := find_read_only_mapping(array)) is not None and hasattr(mmap, "MADV_DONTNEED"):
+    """Drop the pages of a read-only mapped file, or of `allocate_array`'s, from this process until they are read."""
+    owner = _find_owner(array)
+    mapping = owner if isinstance(owner, _TemporaryMapping) else find_read_only_mapping(array)
+    if mapping is not None and hasattr(mmap, "MADV_DONTNEED"):
         mapping.madvise(mmap.MADV_DONTNEED)
 
 
@@ -51,10 +57,15 @@ def read_ahead(arrays: Iterable[np.ndarray], memory: int) -> None:
 
 def find_read_only_mapping(array: np.ndarray | memoryview) -> mmap.mmap | None:
     """Return the read-only mapping that an array is a view of, if any."""
+    owner = _find_owner(array)
+    return owner if isinstance(owner, mmap.mmap) and memoryview(owner).readonly else None
+
+
+def _find_owner(array: np.ndarray | memoryview) -> object:
     owner: Any = array
     while isinstance(owner, np.ndarray | memoryview):
         owner = owner.base if isinstance(owner, np.ndarray) else owner.obj
-    return owner if isinstance(owner, mmap.mmap) and memoryview(owner).readonly else None
+    return owner
 
 
 def read_in_pieces(content: memoryview, unit: int) -> Iterator[memoryview]:

@@ -7,13 +7,14 @@ step reads the batch that was recorded for it. A smaller batch has a program tha
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
 import torch
 from torch import Tensor
 
+from solvent.ml.capture.batches.recorded_rows import SHARED_DTYPES, RowFinder
 from solvent.ml.capture.batches.step_shapes import StepShape, extend
 from solvent.ml.capture.graph.builder import Shape
 from solvent.ml.capture.optim.accumulation import MicroSteps
@@ -23,7 +24,7 @@ from solvent.ml.samples.recording import Recording
 from solvent.ml.samples.sample_fields import Array, build_fields
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.job import epoch_order
-from solvent.ml.training.large_arrays import allocate_array
+from solvent.ml.training.large_arrays import LARGE, RESIDENT_BYTES, allocate_array, page_out
 from solvent.ml.training.program_limit import ProgramLimit
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime.vm.job import DataSource
@@ -156,7 +157,7 @@ def store(recording: Recording, updates: Sequence[Sequence[Step]]) -> Arrangemen
     weights_by_update = [[weight for weight, _ in update] for update in updates]
     steps = MicroSteps.of(weights_by_update, is_recorded=True)
     makers = [make for update in updates for _, make in update]
-    layouts, shape_of_step = _list_layouts(makers)
+    layouts, shape_of_step = _list_layouts(_make_batches(makers, recording.values.values()))
     largest = {name: tuple(map(max, zip(*(own[name] for own in layouts), strict=True))) for name in layouts[0]}
     is_whole = any(len({shape[0] for shape in layout.values() if shape}) != 1 for layout in layouts)
     scalars = frozenset(name for name, shape in largest.items() if not shape)
@@ -178,21 +179,62 @@ def store(recording: Recording, updates: Sequence[Sequence[Step]]) -> Arrangemen
     sample = as_samples(makers[0]())
     count = len(steps) * size
     order = epoch_order(DataSource(RECORDED_ORDER, count, (), RECORDED_ORDER, size), 0)
-    stored = {name: allocate_array((count, *array.shape[1:]), array.dtype) for name, array in sample.fields.items()}
+    samples_of_step = order.reshape(-1, size)
+    stored_shapes = {name: (count, *array.shape[1:]) for name, array in sample.fields.items()}
+    of_rows = {name: shape for name, shape in stored_shapes.items() if not is_whole and name not in scalars}
+    shared = _share_rows(recording, updates, of_rows, samples_of_step)
+    copied = {
+        name: allocate_array(shape, sample.fields[name].dtype)
+        for name, shape in stored_shapes.items()
+        if name not in shared
+    }
     with stage("storing the batches", len(steps), "batches") as advance:
-        for step, make in enumerate(makers):
-            indices = order[step * size : (step + 1) * size]
-            for name, array in as_samples(make()).fields.items():
-                stored[name][indices] = array
+        for step, fields in enumerate(_make_batches(makers, [*recording.values.values(), *copied.values()])):
+            rows = as_samples(fields).fields
+            for name, array in copied.items():
+                array[samples_of_step[step]] = rows[name]
             advance(step + 1)
-    data = Dataset(stored, sample.types)
+    data = Dataset({name: (shared | copied)[name] for name in stored_shapes}, sample.types)
     length_count = len({tuple(layout[name][1:] for name in largest) for layout in layouts})
     return Arrangement(recording, steps, data, size, order, shapes, shape_of_step, length_count, scalars, is_whole)
 
 
-def _list_layouts(makers: Sequence[Callable[[], Fields]]) -> tuple[list[dict[str, Shape]], Array]:
+def _make_batches(makers: Iterable[Callable[[], Fields]], mapped: Collection[Array]) -> Iterator[Fields]:
+    """Yield the batches. The ``mapped`` arrays that they are read from or written to do not stay in memory."""
+    resident_bytes = 0
+    for make in makers:
+        fields = make()
+        yield fields
+        resident_bytes += sum(array.nbytes for array in fields.values())
+        if resident_bytes >= RESIDENT_BYTES:
+            resident_bytes = 0
+            for array in mapped:
+                page_out(array)
+
+
+def _share_rows(
+    recording: Recording, updates: Sequence[Sequence[Step]], shapes: Mapping[str, Shape], samples_of_step: Array
+) -> dict[str, Array]:
+    """Return the large fields, of these stored ``shapes``, that can read all their rows from the recording."""
+    finders = {
+        name: RowFinder(values, shapes[name])
+        for name, values in recording.values.items()
+        if name in shapes and values.dtype in SHARED_DTYPES and values.nbytes >= LARGE
+        if all(batch.fields[name].shape[1:] == shapes[name][1:] for batch in recording.batches)
+    }
+    if not finders:
+        return {}
+    origins = (recorded for recorded, steps in zip(recording.updates, updates, strict=True) for _ in steps)
+    batches = _make_batches((make for steps in updates for _, make in steps), recording.values.values())
+    for samples, fields, origin in zip(samples_of_step, batches, origins, strict=True):
+        for name, finder in finders.items():
+            finder.add(samples, fields[name], (batch.fields[name] for batch in origin.batches))
+    return {name: array for name, finder in finders.items() if (array := finder.finish()) is not None}
+
+
+def _list_layouts(batches: Iterable[Fields]) -> tuple[list[dict[str, Shape]], Array]:
     """Return the different shapes of the steps' fields, the largest first, and the index of each step's."""
-    by_step = [tuple(sorted((name, array.shape) for name, array in make().items())) for make in makers]
+    by_step = [tuple(sorted((name, array.shape) for name, array in fields.items())) for fields in batches]
     layouts = sorted(set(by_step), key=lambda layout: (-sum(math.prod(shape) for _, shape in layout), layout))
     indices = {layout: index for index, layout in enumerate(layouts)}
     return [dict(layout) for layout in layouts], np.array([indices[layout] for layout in by_step])

@@ -27,7 +27,7 @@ class StepShape:
         fields = {}
         for name, array in data.fields.items():
             kept = [slice(size) for size in self.lengths.get(name, ())]
-            fields[name] = array[:, *kept]
+            fields[name] = array[:, *kept] if kept else array
         return replace(data, fields=fields)
 
 

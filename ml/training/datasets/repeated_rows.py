@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, cast
 
@@ -26,6 +26,8 @@ INDEX = "/row"
 
 class RepeatedRows(NDArrayOperatorsMixin):
     """A read-only array of samples that is ``rows[index]``. Reading some samples copies only those.
+
+    Each of the ``rows`` must equal a sample.
 
     It stands in `Tensors` for an array. Any other use of it gets all samples, which may then lie in a temporary file.
     """
@@ -55,6 +57,25 @@ class RepeatedRows(NDArrayOperatorsMixin):
         """Copy some samples."""
         assert axis == 0
         return np.asarray(self.rows[self.index.take(indices)])
+
+    def min(self, axis: int | None = None, **options: Any) -> Any:
+        """Do as an array's method."""
+        return self._reduce(np.min, axis, options)
+
+    def max(self, axis: int | None = None, **options: Any) -> Any:
+        """Do as an array's method."""
+        return self._reduce(np.max, axis, options)
+
+    def _reduce(self, extreme: Callable[..., Any], axis: int | None, options: Mapping[str, Any]) -> Any:
+        """Over all samples, repetitions do not matter. So only the distinct rows are read, a piece at a time."""
+        if axis not in (None, 0) or not self.size:
+            return extreme(np.asarray(self), axis, **options)
+        found = self.rows[:1]
+        for piece in self.list_pieces():
+            if len(rows := self.rows[piece]):
+                found = extreme([found, extreme(rows, 0, keepdims=True)], 0)
+                page_out(self.rows)
+        return extreme(found, axis, **options)
 
     def list_pieces(self) -> list[slice]:
         """Divide the samples into pieces that fit into memory."""
