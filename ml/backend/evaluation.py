@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from solvent.certificates.texts import Text
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.program_limit import ProgramLimit
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.vm.job import DataSource
 
@@ -59,6 +60,10 @@ class Evaluator(ABC):
     @abstractmethod
     def choose_base(self, model: Any, destination: Destination | None) -> bytes | None:
         """Begin a call. Return the task whose final state has the weights to evaluate, if there is one."""
+
+    @abstractmethod
+    def choose_limit(self) -> ProgramLimit:
+        """Return the limit under which the evaluations are compiled."""
 
     @abstractmethod
     def compile(self, compile_into: Callable[[Path], list[Bundle]], intervals: Sequence[int]) -> list[Bundle]:

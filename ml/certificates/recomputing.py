@@ -18,14 +18,13 @@ from solvent.ml.certificates.folder_tensors import map_model, map_published
 from solvent.ml.certificates.loading import HALF_DTYPES, CannotLoad
 from solvent.ml.certificates.rounding import Distance, measure_distance
 from solvent.ml.exact.backend import DTYPES
-from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.progress import stage
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensors import Tensors, layout_of
 from solvent.runtime.commitments import tensor_root
-from solvent.runtime.pallets.tasks.programs import check_bytes
 
 
 def name_tensor(state_name: str, leaf: Leaf) -> str:
@@ -80,8 +79,7 @@ def compute_tables(verified: Verified, config: EvaluationConfig, bundle: Bundle,
 
     :raises CannotLoad: The bundle's model has other tensors than the folder's.
     """
-    program = check_bytes(bundle.record.train)
-    layout = state_layout(program)
+    layout = state_layout(bundle.programs.first)
     weights = map_model(verified) | restore_omitted(verified, config.model)[0]
     needed = {name: kind for name, kind in layout.items() if name.startswith(MODEL_PREFIX)}
     differing = sorted({name.removeprefix(MODEL_PREFIX) for name, _ in needed.items() ^ layout_of(weights).items()})
@@ -92,16 +90,15 @@ def compute_tables(verified: Verified, config: EvaluationConfig, bundle: Bundle,
 
 def run_scoring(config: EvaluationConfig, bundle: Bundle, weights: Tensors, threads: int) -> dict[str, bytes]:
     """Return the results that an evaluation's ``bundle`` gives with these tensors of its state."""
-    program = check_bytes(bundle.record.train)
-    layout = state_layout(program)
+    layout = state_layout(bundle.programs.first)
     zeros = {name: np.zeros(shape, DTYPES[dtype]) for name, (dtype, shape) in layout.items() if name not in weights}
-    executor = Executor(program, threads)
+    executor = StepExecutor(bundle.programs, threads)
     executor.load(zeros | weights)
-    job = standalone_job(program, (KEEP,))
+    job = standalone_job(bundle.programs, (KEEP,))
     batches = list_batches(config)
     with stage("computing the score", len(batches), "batches") as advance:
-        for done, rows in enumerate(batches, 1):
-            executor.advance(job, 0, config.rows.data.take(rows).fields, [1.0])
-            advance(done)
+        for step, rows in enumerate(batches):
+            executor.advance(job, step, config.rows.data.take(rows).fields, [1.0])
+            advance(step + 1)
     state = executor.view_state()
     return {column: state[TABLE_PREFIX + column].tobytes() for column in COLUMNS[config.scorer]}

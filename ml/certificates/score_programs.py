@@ -29,6 +29,7 @@ from solvent.ml.certificates.recomputing import compute_tables, restore_omitted
 from solvent.ml.certificates.rounding import Distance, measure_distance
 from solvent.ml.certificates.spot_checks import describe_foreign
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.program_limit import ProgramLimit, limiting_programs
 from solvent.ml.training.saved_models.input_files import read_samples
 from solvent.runtime.errors import SolventError
 
@@ -47,16 +48,24 @@ class Compiled:
 
 @contextmanager
 def compiling(verified: Verified, config: EvaluationConfig, score: Score | None = None) -> Iterator[Compiled]:
-    """Compile an evaluation for this block, with the batch size and segments of a ``score``. Raises `SolventError`."""
+    """Compile an evaluation for this block, with the batch size, segments and lengths of a ``score``.
+
+    :raises SolventError: if it cannot be compiled.
+    """
     if score is None:
         interval = choose_interval(config)
+        limit = ProgramLimit.NONE
     else:
         interval = score.task.spec.checkpoint_interval
+        limit = ProgramLimit.NONE if score.task.spec.program in score.certified.plans else ProgramLimit.REQUESTED
         config = replace(config, batch_size=min(score.task.spec.data.batch_size, max(1, score.rows // MIN_STEPS)))
     leaves = read_model_leaves(verified.folder / verified.weights.model_format.weights_file, verified.certified)
     halves = find_halves({name: (leaf.dtype, leaf.shape) for name, leaf in leaves.items()})
     with TemporaryDirectory(prefix="solvent-verify-") as scratch:
-        yield Compiled(config, compile_evaluation(config, Path(scratch), interval, compare=False).with_halves(halves))
+        with limiting_programs(limit):
+            is_certified = score is not None
+            bundle = compile_evaluation(config, Path(scratch), interval, compare=False, trusts_lengths=is_certified)
+        yield Compiled(config, bundle.with_halves(halves))
 
 
 def has_data(score: Score, config: EvaluationConfig) -> bool:

@@ -17,6 +17,7 @@ from solvent.ml.local.folders import build_evidence, require_room_after, write_l
 from solvent.ml.local.held_results import HeldResult, find_held
 from solvent.ml.local.run import Finished, LocalRun, show_digest
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.program_limit import ProgramLimit
 from solvent.ml.training.saved_models.evaluations import write_score
 from solvent.ml.training.saved_models.folder_update import EarlierResult
 from solvent.ml.training.tensors import layout_of
@@ -52,6 +53,9 @@ class LocalEvaluator(Evaluator):
             return None
         self._held = held
         return held.lineage[-1].task.id
+
+    def choose_limit(self) -> ProgramLimit:
+        return ProgramLimit.PRIVATE if self._is_private else ProgramLimit.NONE  # a certificate shows the order
 
     def compile(self, compile_into: Callable[[Path], list[Bundle]], intervals: Sequence[int]) -> list[Bundle]:
         self._intervals = intervals

@@ -25,6 +25,7 @@ from solvent.ml.errors import InvalidRequest
 from solvent.ml.train.score_folder import ScoreFolder
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.differences import Difference, Kind
+from solvent.ml.training.program_limit import limiting_programs
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.vm.job import DataSource
 from solvent.text.terminal import print_line
@@ -96,7 +97,8 @@ def run_evaluations(
         # 1. Compile, and compare with PyTorch.
         _print_notes(configs[0])
         intervals = [choose_interval(config, evaluator.checkpoint_interval) for config in configs]
-        bundles = evaluator.compile(partial(_compile_all, configs, intervals), intervals)
+        with limiting_programs(evaluator.choose_limit()):
+            bundles = evaluator.compile(partial(_compile_all, configs, intervals), intervals)
         _print_comparisons(bundles)
         if folder is not None:
             bundles = folder.fit(bundles, base, evaluator)

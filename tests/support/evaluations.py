@@ -19,7 +19,6 @@ from solvent.ml.backend.scores import Evaluation, read_evaluation
 from solvent.ml.capture.evaluation import compiler, programs
 from solvent.ml.capture.evaluation.config import describe_evaluation
 from solvent.ml.training.local import local_job, run_locally
-from solvent.runtime.pallets.tasks.programs import check_bytes
 from tests.support.notebook import Notebook
 
 
@@ -50,7 +49,7 @@ def evaluate_locally(model: Any, data: Any, **settings: Any) -> Evaluation:
     with tempfile.TemporaryDirectory() as folder:
         bundle = compiler.compile_evaluation(config, Path(folder), compiler.choose_interval(config))
         _, state = run_locally(bundle, 0, 1, lambda *_: None)
-        job, _ = local_job(bundle, check_bytes(bundle.record.train), 0)
+        job, _ = local_job(bundle, bundle.programs, 0)
     tables = {name: np.asarray(state[TABLE_PREFIX + name]).tobytes() for name in COLUMNS[config.scorer]}
     return read_evaluation(b"", config.scorer, tables, job.data, 0)
 

@@ -178,7 +178,7 @@ def build_cost(model: nn.Module, int8: bool = False) -> Callable[[int, int], flo
     return lambda rows, length: overhead + rows * length * (1 + length / break_even)
 
 
-def _build_gas(model: nn.Module, int8: bool) -> tuple[RowGas, RowGas]:
+def build_gas(model: nn.Module, int8: bool = False) -> tuple[RowGas, RowGas]:
     """Return estimates of the gas of a packed row's step, and of what a further program of its length costs once."""
     cost = build_cost(model, int8)
     # Each weight takes part in two matmuls, and a trained one in a third.
@@ -206,7 +206,7 @@ def find_cheapest_packing(
     if not longest:
         return None
     cost = build_cost(model, int8)
-    gas, program_gas = _build_gas(model, int8)
+    gas, program_gas = build_gas(model, int8)
     sample = slice(None, None, len(updates) // ESTIMATED + 1)
     sampled = list(chain.from_iterable(sizes_by_update[sample]))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from solvent.formats.evaluation_format import KEEP, MAX_SEGMENTS, MIN_STEPS, cou
 from solvent.formats.model_format import ModelFormat
 from solvent.ml.capture.evaluation.checks import check_step
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, as_evaluated
+from solvent.ml.capture.evaluation.lengths import LengthPlan, keeps_bits, trace_lengths
 from solvent.ml.capture.evaluation.programs import build_init, build_task_step, list_tensors
 from solvent.ml.capture.model_folder.fresh_tensors import list_fresh_tensors
 from solvent.ml.capture.stages.hash import build_record
@@ -56,10 +58,13 @@ def compile_evaluation(
     interval: int,
     compare: bool = True,
     may_compare: Callable[[BundleRecord], bool] = lambda _: True,
+    trusts_lengths: bool = False,
 ) -> Bundle:
     """Compile an evaluation whose task has this checkpoint ``interval``. The model is not changed.
 
     :param may_compare: is asked before the comparison. If it says no, the bundle may only be priced.
+    :param trusts_lengths: whether programs for several lengths are kept without `keeps_bits`. A certified score has
+        them already, and the reader's model may not have its weights.
     :raises SolventError: if the model cannot be traced, or a check of `check_step` fails.
     """
     data = config.rows.data
@@ -68,11 +73,14 @@ def compile_evaluation(
     with as_evaluated(config.model) as wrappers:
         # Trace. Of a training's passes, only the choice of half-precision weights applies.
         tensors = list_tensors(config.model)
-        captured = _trace(config, tensors, interval)
+        plan = trace_lengths(config)
+        captured = _build_task(config, tensors, interval, plan)
         halves = choose_halves(captured, tensors, wrappers.halves)
+        start = build_start(captured, tensors, halves)
+        if plan and not trusts_lengths and not keeps_bits(config, plan, start, formats_of(halves)):
+            captured = _build_task(config, tensors, interval, None)
 
         # Hash.
-        start = build_start(captured, tensors, halves)
         record = build_record(captured, data, no_rows, config.batch_size, len(captured.scalars), config.batch_size)
         record = narrow_record(record, formats_of(halves))
 
@@ -88,22 +96,29 @@ def compile_evaluation(
         model_format, warning = save_model_files(config.model, config.processor, folder)
         record = save_format(folder, record, model_format)
         save_bundle(folder, record, data.fields, no_rows.fields, captured.scalars.tobytes(), start)
-        save_comparison(folder, ComparisonRecord(note=f"{agreement} {warning}".strip()))
+        note = f"{agreement} {warning}".strip()
+        save_comparison(folder, ComparisonRecord(note=note, shows_lengths=bool(captured.others)))
         write_provenance(folder, config.model, list_fresh_tensors(config.model))
     return Bundle(folder, record)
 
 
-def _trace(config: EvaluationConfig, tensors: Mapping[str, Tensor], interval: int) -> CapturedTask:
-    """Return the task whose step scores one batch."""
+def _build_task(
+    config: EvaluationConfig, tensors: Mapping[str, Tensor], interval: int, plan: LengthPlan | None
+) -> CapturedTask:
+    """Return the task whose step scores one batch. Without a ``plan``, its one program is traced here."""
     steps = count_steps(len(config.rows.data), config.batch_size)
     scalars = np.zeros((steps, 2), "<f4")
     scalars[:, 0] = [done % interval != 0 and done != steps for done in range(1, steps + 1)]
-    with stage("tracing"):
-        step = build_task_step(config)
+    if plan:
+        step, *others = plan.list_task_programs()
+    else:
+        with stage("tracing"):
+            step, others = build_task_step(config), []
     names = {f"model.{name}": name for name in sorted(tensors)}
     weights = {state_name: _as_kept(name, tensors[name]) for state_name, name in names.items()}
     # A recording's order does not depend on the task's seed, so every batch size settles in the same state.
-    return CapturedTask(step, build_init(config), no_evaluation(), (KEEP, RECORDED), scalars, names, weights)
+    task = CapturedTask(step, build_init(config), no_evaluation(), (KEEP, RECORDED), scalars, names, weights)
+    return replace(task, others=tuple(others), order=plan.order) if plan else task
 
 
 def save_model_files(model: nn.Module, processor: Any, folder: Path) -> tuple[ModelFormat | None, str]:

@@ -36,6 +36,8 @@ from solvent.runtime.vm.job import DataSource
 from solvent.runtime.vm.program import Input, Program
 
 CONTRACTIONS = ("matmul", "batch_matmul", "conv2d")
+TOP_LOGITS = "top_logits"
+"""The metric that has the best logit of each position."""
 COUNTERS = (Input("state", DONE, "i32", ()), Input("state", TRACE, "f32", ()))
 
 
@@ -98,10 +100,12 @@ def build_task_step(config: EvaluationConfig) -> Program:
     return unpad_program(step, lambda: (data.take(rows).fields for rows in list_batches(config))) or step
 
 
-def build_step(config: EvaluationConfig, rows: int, batch_size: int) -> Program:
+def build_step(config: EvaluationConfig, rows: int, batch_size: int, reports_logits: bool = False) -> Program:
     """Trace the step of an evaluation of so many rows. Call it within `as_evaluated`. Raises `UnsupportedOperator`.
 
     It has no random key, so a model that draws numbers in evaluation mode is refused.
+
+    :param reports_logits: whether a step that scores tokens has the metric `TOP_LOGITS`.
     """
     model = config.model
     tensors = list_tensors(model)
@@ -133,7 +137,10 @@ def build_step(config: EvaluationConfig, rows: int, batch_size: int) -> Program:
     for name, column in zip(tables, columns, strict=True):  # the scatter drops the places beyond the table
         state[name] = builder.emit("add", [refs[name], builder.emit("scatter_rows", [column, places], (rows,))])
     values = {name: builder.materialise(ref).value for name, ref in state.items()}
-    return builder.program(values, {"loss": builder.materialise(loss).value})
+    metrics = {"loss": builder.materialise(loss).value}
+    if reports_logits:
+        metrics[TOP_LOGITS] = traced.value
+    return builder.program(values, metrics)
 
 
 def _repeat_last_layer(builder: Builder, outputs: Ref, batch: Sequence[Ref]) -> Ref:

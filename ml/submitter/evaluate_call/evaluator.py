@@ -40,6 +40,7 @@ from solvent.ml.submitter.evaluate_call.runs import (
 )
 from solvent.ml.submitter.events import BriefDisplay, TaskProgress
 from solvent.ml.submitter.launch.cost_cap import count_spent
+from solvent.ml.submitter.pricing.program_limits import choose_limit
 from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.retry import Waiting, patiently
 from solvent.ml.submitter.run import SINGLE, Run
@@ -50,6 +51,7 @@ from solvent.ml.submitter.train_call.default_name import name_model
 from solvent.ml.submitter.train_call.model_origin import find_origin
 from solvent.ml.submitter.train_call.paid_result import require_certifiable
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.program_limit import ProgramLimit
 from solvent.ml.training.saved_models.evaluations import add_evaluation
 from solvent.ml.training.saved_models.model_folder import write_model_folder
 from solvent.runtime.pallets import tasks
@@ -99,6 +101,9 @@ class NetworkEvaluator(Evaluator):
         self._model = model
         self._certifies = destination is not None
         return base
+
+    def choose_limit(self) -> ProgramLimit:
+        return patiently(self._client, partial(choose_limit, self._client, self._request))
 
     def compile(self, compile_into: Callable[[Path], list[Bundle]], intervals: Sequence[int]) -> list[Bundle]:
         payment, request = self._payment, self._request

@@ -44,6 +44,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.proof import state_layout
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import tasks
+from solvent.runtime.vm.plan import unpack_steps
 from solvent.text.terminal import print_line
 
 PUBLIC = "The rows, their labels and the weights become public."
@@ -71,7 +72,9 @@ def digest_evaluation(bundle: Bundle, request: Request) -> str:
         and getattr(request, option.name) != getattr(DEFAULT_REQUEST, option.name)
     ]
     record = bundle.record
-    identity = (record.train, record.data_root, record.fields, bundle.start_root, repr(sorted(terms)))
+    # Programs for shorter lengths give the same bits. So a call finds its task after the network has learnt plans.
+    program = unpack_steps(record.train).programs[0]
+    identity = (program, record.data_root, record.fields, bundle.start_root, repr(sorted(terms)))
     return blake2b(encode(identity), digest_size=32).hexdigest()
 
 
