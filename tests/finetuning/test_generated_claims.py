@@ -5,11 +5,15 @@ from __future__ import annotations
 import json
 import shutil
 from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+import solvent
+from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.training.saved_models.input_files import name_samples
 from tests.finetuning.claims import own_chain, rollouts, verdicts
 from tests.finetuning.claims.cases import (
@@ -30,7 +34,9 @@ from tests.finetuning.claims.own_chain import FORGED_KINDS, SEEDS_PER_KIND, OwnC
 from tests.finetuning.claims.verdicts import Rule, judge
 from tests.finetuning.claims.worlds import Lab, open_lab
 from tests.solvent.certificates.forging import NO_LIE, RESULTS_LIE, WEIGHTS_LIES, Publisher
-from tests.solvent.certificates.verifying import verify
+from tests.solvent.certificates.local_folders import read_verdict
+from tests.solvent.certificates.verifying import list_standings, verify
+from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.usefixtures("library_warnings")
 
@@ -259,3 +265,16 @@ def test_a_replay_refutes_a_counter_that_the_last_state_lacks(lab: Lab, monkeypa
     monkeypatch.setattr("solvent.certificates.verifying.validate_counter", lambda _: None)
     judgement = rollouts.judge_rollouts(lab, rollouts.Rollouts(deed=rollouts.FORGED_TOKENS[0], replay="all"))
     assert (judgement.faults, judgement.output.standings["tokens"]) == ([], "false")
+
+
+@pytest.mark.thorough
+def test_a_network_certifies_sampled_tokens_only_with_their_seed(lab: Lab, tmp_path: Path) -> None:
+    folder = rollouts.publish(lab, rollouts.Rollouts("RLOO"))
+    with closing(Notebook(tmp_path, lab.patches)) as notebook:
+        submit = partial(solvent.submit, folder, budget=50, account=notebook.me.seed, node=notebook.client)
+        with pytest.raises(InvalidRequest, match="sampled with its own seed"):
+            submit(request=solvent.Request(price_limit=10, seed=1))
+        submit(request=solvent.Request(price_limit=10)).certify(tmp_path / "model", include_data=True)
+        report = verify(notebook.site, tmp_path / "model", "--replay", "all")
+    assert (report["ok"], report["root"]) == (True, read_verdict(folder)["root"]), report.get("error")
+    assert list_standings(report)["tokens"] == "publisher"

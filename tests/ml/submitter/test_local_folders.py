@@ -51,9 +51,8 @@ def read_root(folder: Path) -> str:
     return str(json.loads((folder / "certificate.json").read_bytes())["predicate"]["tasks"][0]["root"])
 
 
-@pytest.mark.parametrize("make", [train])
-def test_a_network_certifies_the_bits_of_a_local_folder(notebook: Notebook, tmp_path: Path, make: Any) -> None:
-    make(tmp_path / "local")
+def test_a_network_certifies_the_bits_of_a_local_folder(notebook: Notebook, tmp_path: Path) -> None:
+    train(tmp_path / "local")
     notebook.move_to("another machine")
     submit(notebook, tmp_path / "local").certify(tmp_path / "settled", include_data=True)
 

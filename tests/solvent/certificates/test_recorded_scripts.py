@@ -9,11 +9,13 @@ import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
 import solvent
 from solvent import Request
+from solvent.ml.live.engine import Engine
 from tests.solvent.certificates.local_folders import read_verdict
 from tests.solvent.certificates.scripts import SCRIPT, describe_claim
 from tests.solvent.certificates.verifying import list_standings, verify
@@ -152,6 +154,21 @@ def test_a_recorded_script_confirms_its_folder_and_writes_nothing() -> None:
 def test_another_loop_is_not_confirmed_and_accuses_nobody(old: str, new: str, cause: str) -> None:
     run(PLAIN)
     assert cause in explain(PLAIN.replace(old, new))
+
+
+@pytest.mark.thorough
+def test_the_script_does_not_confirm_a_false_result_of_its_own_task() -> None:
+    advance = Engine.advance
+
+    def cheat(engine: Engine, index: int, rows: Any, scalars: Any) -> Any:
+        return advance(engine, index, rows, [number * (1 + 1e-6) for number in scalars])
+
+    with mock.patch.object(Engine, "advance", cheat):
+        run(PLAIN)
+    document = check(PLAIN)
+    assert list_standings(document) == {"weights": "publisher", "training": "checked", "computation": "publisher"}
+    assert "ends in other weights" in document["error"]
+    assert check(PLAIN, "--replay", "all")["verdict"] == "failed"
 
 
 @pytest.mark.thorough
