@@ -225,14 +225,15 @@ def test_a_folder_without_data_is_confirmed_only_by_equal_bits() -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.parametrize("plan", [solvent.Single(), solvent.Parts(4)], ids=["whole", "in parts"])
 def test_the_script_also_confirms_the_folder_that_a_network_certified(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, plan: Any
 ) -> None:
     text = PLAIN.replace("# BEFORE", "BATCH = 8")
     run(text)
     root = read_verdict(FOLDER)["root"]
     with closing(Notebook(tmp_path, monkeypatch)) as notebook:
-        terms: dict[str, Any] = {"account": notebook.me.seed, "node": notebook.client}
+        terms: dict[str, Any] = {"account": notebook.me.seed, "node": notebook.client, "plan": plan}
         solvent.submit(FOLDER, budget=50, request=Request(price_limit=10), **terms).certify(
             "settled", include_data=True
         )
