@@ -323,7 +323,9 @@ EDITS = {
     "optimizer for the head": edit(
         f"{OPTIMIZER}|{WEIGHT}", prepare="second = optim.SGD(model.head.parameters(), 0.1)", after=late("second.step()")
     ),
-    "forward hook": edit(LOSS, before=late("model.head.register_forward_hook(lambda _, __, out: out * (1 + size))")),
+    "forward hook": edit(
+        LOSS, {"lasts": False}, before=late("model.head.register_forward_hook(lambda _, __, out: out * (1 + size))")
+    ),
     "forward hook from before": edit(
         LOSS, prepare="model.head.register_forward_hook(lambda _, __, out: out * (1 + size * late))"
     ),
