@@ -67,7 +67,10 @@ def trace_lengths(config: EvaluationConfig) -> LengthPlan | None:
     needed = row_lengths[batches].max(axis=1)
     # One step runs at the stored length, so that every plan has the program of a task without one.
     needed[needed.argmax()] = config.rows.data.fields[config.target].shape[1]
-    ascending = np.array(_choose(config, needed))
+    try:
+        ascending = np.array(_choose(config, needed))
+    except (ZeroDivisionError, TypeError):  # no gas is estimated without parameters, or for sizes that are no numbers
+        return None
     used, position_of_step = np.unique(ascending[np.searchsorted(ascending, needed)], return_inverse=True)
     if len(used) == 1:
         return None
