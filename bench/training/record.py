@@ -40,7 +40,7 @@ def recording(model: nn.Module, optimizer: torch.optim.Optimizer) -> Iterator[An
 def draw_batches(x: Tensor, y: Tensor, size: int) -> Iterator[tuple[Tensor, Tensor]]:
     """Yield shuffled batches for ever. A ``DataLoader`` would add its own time to both sides of a comparison."""
     while True:
-        for rows in torch.randperm(len(x)).split(size):
+        for rows in torch.split(torch.randperm(len(x)), size):
             yield x[rows], y[rows]
 
 
@@ -59,7 +59,7 @@ def time_loop(architecture: Architecture, updates: int, is_recorded: bool) -> di
             round_began = time.process_time()
             for inputs, targets in itertools.islice(batches, updates // ROUNDS):
                 optimizer.zero_grad()
-                architecture.loss(model(inputs), targets).backward()
+                architecture.loss(model(inputs), targets).backward()  # type: ignore[no-untyped-call]
                 optimizer.step()
             rounds.append(time.process_time() - round_began)
     return {"update_seconds": median(rounds) / (updates // ROUNDS), "block_seconds": time.process_time() - began}
