@@ -40,8 +40,8 @@ Counters = dict[tuple[str, str], Any]
 
 
 def as_array(tensor: Tensor) -> np.ndarray:
-    """Return a view of a tensor's memory."""
-    return tensor.numpy(force=True)
+    """Return a view of a tensor's memory; for bfloat16, which NumPy lacks, a copy."""
+    return (tensor.float() if tensor.dtype is torch.bfloat16 else tensor).numpy(force=True)
 
 
 def copy_array(array: np.ndarray) -> np.ndarray:

@@ -6,10 +6,12 @@ that is being recorded, and the last recording to end removes them.
 
 from __future__ import annotations
 
+import signal
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import wraps
+from types import FrameType
 from typing import Any, Protocol
 
 import torch
@@ -138,6 +140,29 @@ def watching(watch: Watch) -> Iterator[None]:
             _WATCHES.remove(watch)
             if not _WATCHES:
                 _PATCHES.close()
+
+
+@contextmanager
+def delaying_interrupt() -> Iterator[None]:
+    """Let Ctrl-C take effect when this block ends, or at once if it is pressed again."""
+    handler = signal.getsignal(signal.SIGINT)
+    if not callable(handler) or threading.current_thread() is not threading.main_thread():
+        yield
+        return
+    delayed = []
+
+    def delay(number: int, frame: FrameType | None) -> None:
+        delayed.append(number)
+        if len(delayed) > 1:
+            handler(number, frame)
+
+    signal.signal(signal.SIGINT, delay)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, handler)
+    if len(delayed) == 1:
+        handler(signal.SIGINT, None)
 
 
 @contextmanager

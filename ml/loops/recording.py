@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 
@@ -18,7 +19,7 @@ from solvent.ml.loops.edits import LOADED_STATE, WriteLog, as_array, get_storage
 from solvent.ml.loops.errors import Edit, Fault, Line, LoopRefused, find_line
 from solvent.ml.loops.functions import AVERAGING, Function, describe, list_tensors
 from solvent.ml.loops.masks import Masks
-from solvent.ml.loops.patches import Original, Watch, watching
+from solvent.ml.loops.patches import Original, Watch, delaying_interrupt, watching
 from solvent.ml.loops.tape import Tape
 from solvent.ml.loops.updates import Updates
 from solvent.ml.turns import taking_turn
@@ -30,7 +31,7 @@ AVERAGES = (
     "{} computes with the model's weights outside the model. If that is an average, such as an EMA or a target "
     "network, it is not certified: the folder has the model's own weights."
 )
-LEFT_OVER = "No update followed the last backward passes, so the model's buffers are set back to those before them."
+LEFT_OVER = "No update followed the model's last batches, so its buffers are set back to those after update {:,}."
 ENDS_EARLIER = "The model has the weights of update {:,} of {:,}, so the certificate ends there."
 NEVER_STEPPED = "the block ended without an update: it must contain backward() and this optimizer's step()"
 FAILED_STEP = "an optimizer.step() was interrupted, and may have changed some weights"
@@ -59,8 +60,8 @@ class Recording:
         self._averaging: Line | None = None
         self._has_noted_autocast = False
         self._is_stepping = False
-        self._was_watching = False
-        """Whether the watch was paused for the optimizer's step, which another thread may call."""
+        self._step = ExitStack()
+        """What to undo after the optimizer's step."""
         self._step_hooks: tuple[int, int] = (0, 0)
 
     @contextmanager
@@ -76,6 +77,7 @@ class Recording:
                     stack.enter_context(self.optimizer.register_load_state_dict_pre_hook(self._before_loading))
                     self._step_hooks = before.id, after.id
                     stack.enter_context(watching(self._watch))
+                    stack.enter_context(self._step)
                     yield
             except SystemExit as error:
                 if error.code:
@@ -192,8 +194,13 @@ class Recording:
         closure: Callable[[], Any] | None = args[1] if len(args) > 1 else kwargs.get("closure")
         with torch.enable_grad():
             loss = None if closure is None else closure()
-        self._watch.run_unseen(self._begin_step)
-        self._was_watching = self._is_stepping and self._watch.stop()
+        with ExitStack() as stack:
+            stack.enter_context(delaying_interrupt())  # half a step would leave weights that no folder can have
+            if self._watch.stop():  # unless another thread has called the step
+                stack.callback(self._watch.start)
+            self._begin_step()
+            if self._is_stepping:
+                self._step.enter_context(stack.pop_all())
         return None if closure is None else ((optimizer, lambda: loss), {})
 
     def _begin_step(self) -> None:
@@ -206,15 +213,11 @@ class Recording:
     def _after_step(self, *_: Any) -> None:
         if not self._is_stepping:
             return
-        try:
-            with self._refusing():
-                self._begin().end_step()
+        with self._step, self._refusing():
+            self._begin().end_step()
             self._is_stepping = False
-        finally:
             self._tape.clear()
             self._log.lines.clear()
-            if self._was_watching:
-                self._watch.start()
 
     def _before_state_dict(self, optimizer: object) -> None:
         self._watch.run_unseen(self.on_state_dict, optimizer)
@@ -274,13 +277,26 @@ class Recording:
             return updates.count
         if last := self.training.find_update():
             return last
-        if updates.changed_buffers and not any(updates.held.find_fault(*entry) for entry in own.items()):
-            changed = {name: as_array(own[name]) for name in updates.changed_buffers}
-            updates.held.overwrite(own, changed, self.training.state())
-            print_line(LEFT_OVER)
+        if self._set_buffers_back(updates):
             return updates.count
         kind = "weight" if name in updates.held.parameters else "buffer"
         raise Edit(OTHER_WEIGHTS.format(f"the {kind} {name.removeprefix(MODEL)}"), self._log.find(own[name]))
+
+    def _set_buffers_back(self, updates: Updates) -> bool:
+        """Undo an unfinished update's passes. Returns whether they, and only they, had changed the model."""
+        own, held = list_mirrors(self.model), updates.held
+        if any(name not in held.arrays or held.arrays[name].shape != tensor.shape for name, tensor in own.items()):
+            return False
+        moved = {name: one for name, one in own.items() if not is_same(as_array(one), held.arrays[name])}
+        for name, tensor in moved.items():
+            is_in_pass = name not in held.parameters and self._tape.has_read(tensor)
+            if self._log.find(tensor) or (not is_in_pass and held.find_fault(name, tensor)):
+                return False
+        for name, tensor in moved.items():
+            np.copyto(as_array(tensor), held.arrays[name])
+        if moved:
+            print_line(LEFT_OVER.format(updates.count))
+        return bool(moved)
 
     @contextmanager
     def _refusing(self, is_over: bool = False) -> Iterator[None]:
@@ -301,8 +317,11 @@ class Recording:
 
     def _rescue(self) -> None:
         """Keep the updates of a loop that has raised an error."""
-        if self._refusal is None and (outcome := self._certify_beside()):
+        if self._refusal is not None or self.updates is None or not self.updates.count:
+            return
+        if outcome := self._certify_beside():
             print_line(f"The loop did not reach its end. {outcome}")
+        self._set_buffers_back(self.updates)
 
     def _certify_beside(self) -> str:
         """Certify the compared updates in a new folder. Returns a sentence on that; empty if there are none."""
@@ -315,4 +334,7 @@ class Recording:
                 self.training.finish(done, sibling)
         except (SolventError, OSError) as error:
             return f"The training up to update {done:,} could not be certified in {sibling} either: {error}"
+        finally:
+            with suppress(SolventError):  # the disk is full
+                self.training.save()  # the block may be run again, or a handler may write a checkpoint
         return f"The training up to update {done:,} is certified in {sibling}, and {folder} was not written."

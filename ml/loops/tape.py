@@ -216,6 +216,10 @@ class Tape:
         entry = self._entries.get(id(tensor))
         return entry is not None and entry.memory.is_trained and tensor.requires_grad
 
+    def has_read(self, tensor: Tensor) -> bool:
+        """Return whether a call has read a tensor since the last backward pass."""
+        return id(tensor) in self._entries
+
     def read(self, tensor: Tensor) -> Operand:
         """Return a tensor as a call would read it now."""
         entry = self._find(tensor)

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import copy
+import signal
 import sys
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +20,7 @@ from torch.utils.data import DataLoader
 
 import solvent
 from solvent.ml.errors import InvalidRequest
+from solvent.ml.patching import assigning
 from solvent.runtime.errors import SolventError
 from tests.ml.loops.own_loops import assert_certifies, build_classifier, copy_weights, descend, draw_batches
 
@@ -133,6 +137,66 @@ def test_a_loop_that_loads_its_checkpoint_continues_its_certificate(tmp_path: Pa
     assert (tmp_path / "model" / "certificate.json").read_bytes() == (
         tmp_path / "whole" / "certificate.json"
     ).read_bytes()
+
+
+@pytest.fixture
+def interruptible() -> Iterator[None]:
+    """A shell's background job ignores Ctrl-C."""
+    handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+    yield
+    signal.signal(signal.SIGINT, handler)
+
+
+def interrupting(place: str, model: Any) -> Any:
+    """Return a context in which Ctrl-C is pressed within an update."""
+    adam = sys.modules["torch.optim.adam"]
+    if place == "forward":
+        return model[-1].register_forward_hook(lambda *_: signal.raise_signal(signal.SIGINT))
+    step = adam.adam
+
+    def interrupted(*args: Any, **kwargs: Any) -> None:
+        step(*args, **kwargs)
+        if args[0][0] is model[0].weight:  # and not in the comparison's repetition
+            signal.raise_signal(signal.SIGINT)
+
+    return assigning(adam, adam=interrupted)
+
+
+@pytest.mark.extended
+@pytest.mark.usefixtures("interruptible")
+@pytest.mark.parametrize("place", ["forward", "step"])
+def test_a_loop_that_catches_ctrl_c_ends_with_a_whole_update(place: str, tmp_path: Path) -> None:
+    model, optimizer = build(nn.BatchNorm1d(16))
+    with solvent.record(model, optimizer, certify=tmp_path / "model", include_data=True), suppress(KeyboardInterrupt):
+        train(model, optimizer, draw_batches(2))
+        with interrupting(place, model):
+            train(model, optimizer, draw_batches(2))
+        pytest.fail("Ctrl-C was lost")
+    assert_certifies(tmp_path / "model", copy_weights(model))
+    assert signal.getsignal(signal.SIGINT) is signal.default_int_handler
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+@pytest.mark.usefixtures("interruptible")
+@pytest.mark.parametrize(("place", "done"), [("forward", 2), ("step", 3)])
+def test_a_block_that_is_run_again_after_ctrl_c_continues_its_certificate(
+    place: str, done: int, tmp_path: Path
+) -> None:
+    model, optimizer = build(nn.BatchNorm1d(16))
+
+    def stop() -> None:
+        with solvent.record(model, optimizer, certify=tmp_path / "model", include_data=True):
+            train(model, optimizer, draw_batches(2))
+            with interrupting(place, model):
+                train(model, optimizer, draw_batches(2))
+
+    with pytest.raises(KeyboardInterrupt):
+        stop()
+    assert_certifies(tmp_path / f"model-until-update-{done}", copy_weights(model))
+    with solvent.record(model, optimizer, certify=tmp_path / "model", include_data=True):
+        train(model, optimizer, draw_batches(2))
+    assert f"Optimizer updates: {done + 2}" in (tmp_path / "model" / "README.md").read_text()
 
 
 @pytest.mark.extended
