@@ -65,6 +65,8 @@ class Updates:
         self._pending: list[Pass] = []
         self._dropped: Pass | None = None
         """The changes of buffers by passes whose gradients the loop has dropped."""
+        self._masks: dict[int, Masks] = {}
+        """By step. A pass goes on where a dropped one has stopped drawing, or both would get the same numbers."""
         self._clip_norm: float | None = None
         self._has_clipped = False
         """Whether the clipping has changed the gradients."""
@@ -81,7 +83,8 @@ class Updates:
         """Return the random numbers of the next step."""
         if self._pending and self.gradients.are_zero() and self.gradients.find_fault():
             self._drop_pending()
-        return Masks(self.streams, self.training.steps + len(self._pending), 0)
+        step = self.training.steps + len(self._pending)
+        return self._masks.setdefault(step, Masks(self.streams, step, 0))
 
     def run_backward(self, tape: Tape, losses: Sequence[Tensor], backward: Callable[[], Any]) -> None:
         """Run the loop's backward pass, and keep its calls."""
@@ -180,6 +183,7 @@ class Updates:
 
         self.held.overwrite(mirrors, changed, exact)
         self.count += 1
+        self._masks = {}
         self._pending, self._playbacks, self._clip_norm, self._has_clipped = [], [], None, False
 
     def _drop_pending(self) -> None:

@@ -357,6 +357,26 @@ def test_a_loop_that_draws_learns_as_much_as_in_pytorch(loop: Loop, tmp_path: Pa
 
 
 @pytest.mark.thorough
+def test_a_pass_draws_other_masks_than_a_dropped_one_before_it(tmp_path: Path) -> None:
+    masks = []
+
+    def train(recorder: Recorder) -> None:
+        model = build_classifier(nn.Dropout(), nn.BatchNorm1d(16))
+        optimizer = SGD(model.parameters(), 0.1)
+        with recorder(model, optimizer):
+            for inputs, targets in draw_batches(2):
+                for _ in range(2):
+                    optimizer.zero_grad()
+                    hidden = model[:3](inputs)
+                    masks.append((hidden == 0).numpy().tobytes())
+                    cross_entropy(model[3:](hidden), targets).backward()
+                optimizer.step()
+
+    assert_certifies(tmp_path / "model", run_loop(train, tmp_path / "model").last)
+    assert len(set(masks)) == 4
+
+
+@pytest.mark.thorough
 def test_a_loop_with_mixed_precision_and_compilation_trains_in_float32(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
