@@ -197,6 +197,7 @@ def _patching() -> Iterator[None]:
         (_BaseDataLoaderIter, "__next__", unseen),
         (checkpoint, RECOMPUTATION, lambda *_, **__: iter((None,))),  # it would draw other masks
         (GradScaler, "scale", lambda _, __, ___, outputs: outputs),
+        (GradScaler, "get_scale", lambda *_: 1.0),  # by which a loop may divide gradients
         (GradScaler, "unscale_", lambda *_, **__: None),
         (GradScaler, "step", lambda _, __, ___, optimizer, *args, **kwargs: optimizer.step(*args, **kwargs)),
         (GradScaler, "update", lambda *_, **__: None),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import math
+import warnings
 from pathlib import Path
 from typing import Any
 
@@ -286,6 +287,29 @@ def weights_that_are_loaded_within_the_block_and_swapped_for_an_evaluation(recor
     return log
 
 
+def a_gradient_penalty_with_a_scaler(recorder: Recorder) -> None:
+    model = build_classifier()
+    optimizer, scaler = SGD(model.parameters(), 0.1), torch.amp.GradScaler("cpu")
+    with recorder(model, optimizer):
+        for inputs, targets in draw_batches(3):
+            optimizer.zero_grad()
+            loss = cross_entropy(model(inputs), targets)
+            (gradient,) = torch.autograd.grad(scaler.scale(loss), model[0].weight, create_graph=True)
+            scaler.scale(loss + (gradient / scaler.get_scale()).square().sum()).backward()
+            scaler.step(optimizer)
+            scaler.update()
+
+
+def a_graph_that_is_traced_for_tensorboard(recorder: Recorder) -> None:
+    model = build_classifier()
+    optimizer = SGD(model.parameters(), 0.1)
+    with recorder(model, optimizer):
+        for inputs, targets in draw_batches(2):
+            descend(optimizer, cross_entropy(model(inputs), targets))
+            with warnings.catch_warnings(action="ignore"):  # TorchScript is deprecated
+                torch.jit.trace(model, inputs)
+
+
 LOOPS = [
     accumulation_clipping_and_manual_rates,
     early_stopping_with_a_short_batch,
@@ -300,6 +324,8 @@ LOOPS = [
     an_autograd_function_and_two_backward_passes_of_one_forward_pass,
     adversarial_examples_whose_gradients_are_dropped,
     a_gradient_penalty,
+    a_gradient_penalty_with_a_scaler,
+    a_graph_that_is_traced_for_tensorboard,
     q_learning_with_a_target_network,
     a_closure_hooks_that_only_read_and_a_layer_that_is_frozen_late,
     weights_that_are_loaded_within_the_block_and_swapped_for_an_evaluation,
