@@ -19,6 +19,7 @@ ONE_OPTIMIZER = (
     "optimizer a parameter group for each. For several optimizers, as in a GAN, write a task file with its own step "
     "(docs/reference/models.md#custom-training-steps)"
 )
+ONLY_CPU = '{} is on {}, but solvent.record runs a loop on the CPU only: set the script\'s device to "cpu"'
 NO_OPTIMIZER = (
     "solvent.record needs the optimizer whose step() the loop calls, but got {}. If the loop changes the weights by "
     "hand, replace that by torch.optim.SGD"
@@ -92,7 +93,7 @@ def _validate_objects(model: Any, optimizer: Any) -> None:
         if torch.nn.parameter.is_lazy(tensor):
             raise InvalidRequest(f"{name} has no shape yet: run one batch through the model before solvent.record")
         if not tensor.is_cpu:
-            raise InvalidRequest(f"{name} is on {tensor.device}, but solvent.record runs a loop on the CPU only")
+            raise InvalidRequest(ONLY_CPU.format(name, tensor.device))
         if tensor.layout != torch.strided:
             raise InvalidRequest(f"{name} is sparse, which solvent.record does not support: call to_dense() on it")
         if tensor.is_floating_point() and tensor.dtype != torch.float32:

@@ -35,8 +35,9 @@ OTHER_THAN_TAPE = (
     "training mode"
 )
 OTHER_THAN_EXACT = (
-    "the exact update of {} differs by {:.2%} from the loop's, which is more than rounding explains. An autograd "
-    "function may read a variable that has changed, or the exact optimizer may treat a missing gradient otherwise"
+    "the exact update of {} differs by {:.2%} from the loop's, which is more than rounding explains. The loss may "
+    "need float64, an autograd function may read a variable that has changed, or the exact optimizer may treat a "
+    "missing gradient otherwise"
 )
 DIVERGED = "the training has diverged: {} is infinite or NaN. Lower the learning rate, or skip such a batch"
 

@@ -30,6 +30,10 @@ OTHER_STEP = (
     "this call drew its random numbers, as for dropout, before the loop knew which backward pass they belong to. Call "
     "zero_grad() before the forward pass, and backward() before the next forward pass"
 )
+PAD = "pad the batches to a few fixed shapes, as a Hugging Face collator does with pad_to_multiple_of"
+SAME_CALLS = (
+    "pad a sequence or an episode to a fixed length and mask its loss, and replace a random branch by torch.where"
+)
 Place = Own | tuple[int, int] | int
 """Where an operand is: in the model, at a place among the results of an instruction, or among the data."""
 
@@ -290,7 +294,10 @@ class Batches:
         for own_type, other_type in zip(recipe.types, other.types, strict=False):
             if isinstance(own_type, tuple) and isinstance(other_type, tuple) and own_type[1] != other_type[1]:
                 shapes = f"{list(own_type[1])} after {list(other_type[1])}"
-                return Fault(f"its data have another shape, {shapes}: pad the batches to a few fixed shapes")
+                return Fault(f"its data have another shape, {shapes}: {PAD}")
+        if len(recipe.instructions) != len(other.instructions):
+            counts = f"{len(recipe.instructions):,} calls of PyTorch, and an earlier one {len(other.instructions):,}"
+            return Fault(f"its loss takes {counts}: {SAME_CALLS}")
         for own, earlier, line in zip(recipe.instructions, other.instructions, playback.lines, strict=False):
             if own != earlier:
                 advice = "pass a number that changes as a tensor, and replace a branch by torch.where"

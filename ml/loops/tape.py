@@ -42,6 +42,10 @@ OUTSIDE_PARAMETER = (
     "submodule of the model, frozen if it is not trained, and replace no layer within the block. A network that a "
     "second optimizer trains, as in a GAN, is not supported"
 )
+NOT_PLAIN = (
+    "the loss reads a tensor that is sparse, nested, complex or not on the CPU. Make it a plain one before the loop, "
+    "as with to_dense() or cpu()"
+)
 PACKED = (
     "the shapes of a packed sequence depend on the data. Run the recurrent layer on the padded batch and gather the "
     "outputs at the lengths, or use solvent.train, which supports packing"
@@ -330,5 +334,5 @@ def _copy_as_data(tensor: Tensor) -> Data | Fault:
     if isinstance(tensor, nn.Parameter):
         return Fault(OUTSIDE_PARAMETER.format(list(tensor.shape)), find_line())
     if not tensor.is_cpu or tensor.layout != torch.strided or tensor.is_nested or tensor.is_complex():
-        return Fault("the loss reads a tensor that is sparse, nested, complex or not on the CPU", find_line())
+        return Fault(NOT_PLAIN, find_line())
     return Data(tensor.detach().clone(), tensor.grad_fn, tensor.requires_grad)

@@ -199,6 +199,12 @@ def vary_shapes(state: State) -> None:
         descend_once(state, rows)
 
 
+def vary_episodes(state: State) -> None:
+    state.model.eval()
+    for length in range(1, 10):
+        descend(state.optimizer, torch.cat([state.model(torch.ones(1, 6)) for _ in range(length)]).mean())
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     ("loop", "cause"),
@@ -208,6 +214,7 @@ def vary_shapes(state: State) -> None:
         (clip_each_batch, "Update 1 .* clipped before the last backward pass"),
         (repeat_masks, "Update 2 .* rewinds or seeds"),
         (vary_shapes, r"Update 9 .* \[10, 6\] after \[9, 6\]"),
+        (vary_episodes, "Update 9 .* pad a sequence or an episode"),
         (lambda _: None, "without an update"),
     ],
 )
