@@ -32,7 +32,7 @@ def blocks(page: Path, language: str) -> list[str]:
 
 def readme_scripts() -> tuple[str, str]:
     """Return the README's local script, and the same with its last line replaced by the call on a chain."""
-    local, call_on_chain = blocks(ROOT / "README.md", "python")
+    local, _, call_on_chain = blocks(ROOT / "README.md", "python")
     *setup, _ = local.splitlines(keepends=True)
     return local, "".join(setup) + call_on_chain
 

@@ -85,3 +85,11 @@ def test_a_network_certifies_the_same_bits(url: str, monkeypatch: pytest.MonkeyP
     run_script(SCRIPT)
     run_commands(SUBMIT.replace("--wait", "--wait --yes"))  # there is no terminal to ask
     assert_same_weights("model", "audited")
+
+
+@pytest.mark.extended
+def test_the_readmes_loop_is_certified() -> None:
+    setup, _ = SCRIPT.split("with solvent.record")
+    _, loop, _ = blocks(ROOT / "README.md", "python")
+    run_script(f"{setup}loss = nn.CrossEntropyLoss()\n{loop}")
+    assert "Verified" in run_commands("solvent verify loop-model --task train.py")
