@@ -44,6 +44,7 @@ OTHER_BATCH = (
     "Beyond rounding, that may come from another CPU, from a missing seed, or from a loop that resumed from a "
     "checkpoint without the state of its random generators"
 )
+LATER = "That may come from an evaluation or a restart of the publisher's, which your run has left out"
 GOES_ON = "The folder ends after update {:,}. The script goes on, since it may return to those weights."
 
 
@@ -221,7 +222,8 @@ class ReaderRun(LiveRun):
             if distance > Distance.ROUNDING:
                 theirs = f"{published[name]:.7g}" if name in published else "none"
                 cause = f"the script's {name} in update {self.updates + 1:,} is {number:.7g}, not {theirs}"
-                self._differ(Mismatch(cause, self.samples_tokens and distance is Distance.FAR))
+                is_far = self.samples_tokens and distance is Distance.FAR
+                self._differ(Mismatch(f"{cause}. {LATER}") if is_far and self.updates else Mismatch(cause, is_far))
                 return scalars
             if distance is Distance.ROUNDING:
                 self.rounded.add("the learning rates")
@@ -231,6 +233,8 @@ class ReaderRun(LiveRun):
         cause = f"in update {self.updates + 1:,}, the script's batch differs in {show_some([cut.name])}"
         if not self.samples_tokens:
             return Mismatch(f"{cause}. {OTHER_BATCH}")
+        if self.updates and cut.name != COMPLETIONS:
+            return Mismatch(f"{cause}. {LATER}")
         return Mismatch(cause, contradicts=True, own=hash_tensors({cut.name: own})[cut.name])
 
     def _describe_rewards(self) -> Mismatch:
