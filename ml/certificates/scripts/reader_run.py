@@ -92,7 +92,7 @@ class ReaderRun(LiveRun):
         self.is_short = False
         self._folder = folder
         self._on_outcome = on_outcome
-        self._take_first_weights(setup)  # before the training copies the buffers
+        self._other_weights = self._take_first_weights(setup)  # before the training copies the buffers
         super().__init__(replace(setup, seed=stored.spec.seed, certify=None, include_data=False), is_kept=False)
 
     @property
@@ -152,6 +152,8 @@ class ReaderRun(LiveRun):
         """Return a step that has run, or else only the folder's completions of a later one."""
         if step < self.steps:
             return super().recorded(step)
+        if self._other_weights and self._is_following:  # as in an earlier stage, which must sample for itself
+            self._differ(Mismatch(OTHER_START.format(show_some(self._other_weights))))
         if step >= self.stored.steps and self._is_following:  # sampling the rest would confirm nothing
             self._conclude(self.updates, is_cut_off=True)
         batch = self.stored.read_batch(step) if self._is_following else None

@@ -27,6 +27,12 @@ parts = lambda: dict(eval_dataset=tiny.build_prompts().select(range(2)), callbac
 trainer = tiny.build("out", "GRPO", parts, max_steps=2, eval_strategy="steps", eval_steps=1)
 solvent.train(trainer, local=True, certify="model", include_data=True)
 """
+TWO_STAGES = """
+first = tiny.build("out", max_steps=2)
+solvent.train(first, local=True)
+second = tiny.build("out", "GRPO", lambda: dict(model=first.model), max_steps=2)
+solvent.train(second, local=True, certify="model", include_data=True)
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -47,3 +53,9 @@ def test_a_rate_that_follows_an_evaluation_accuses_nobody() -> None:
 
     assert (document["verdict"], list_standings(document)["tokens"]) == ("unconfirmed", "publisher")
     assert "an evaluation or a restart" in " ".join(document["unconfirmed"])
+
+
+def test_the_second_of_two_stages_is_confirmed() -> None:
+    document = publish_and_check(TWO_STAGES)
+
+    assert (document["ok"], list_standings(document)["tokens"]) == (True, "checked"), document.get("error")
