@@ -129,7 +129,7 @@ def _record_live(verified: Verified, run: _Run, live: ReaderRun, repeat: Callabl
 
     :param repeat: Returns the `_describe_outcome` of a second run.
     """
-    comparison = live.ending and compare_ending(verified, live, live.ending)
+    comparison = live.ending and compare_ending(verified, live, live.ending, live is next(iter(run.live.lines)))
     circumstance = describe_own_excuse(live) or run.syntax.describe_variation()
     if not circumstance and not run.syntax.trains_once and run.live.final is None:
         circumstance = "The script may train several times, and another call may have made the folder"

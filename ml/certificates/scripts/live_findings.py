@@ -62,8 +62,11 @@ def record_mismatch(verified: Verified, run: ReaderRun, mismatch: Mismatch, excu
         findings.doubt(mismatch.subject, f"{reason}.", f"your file does not confirm its {mismatch.subject}")
 
 
-def compare_ending(verified: Verified, run: ReaderRun, ending: Ending) -> Comparison:
-    """Compare the task that a script has given with the folder's."""
+def compare_ending(verified: Verified, run: ReaderRun, ending: Ending, is_first: bool) -> Comparison:
+    """Compare the task that a script has given with the folder's.
+
+    :param is_first: Whether the script had no live training before. Any has also run with the folder's seed.
+    """
     spec = run.stored.spec
     comparison = Comparison(as_submitted(verified.certified, spec, ending.bundle), SCRIPT)
     compare_training(comparison, verified, run.stored.parts, None, may_stop=False)
@@ -71,7 +74,7 @@ def compare_ending(verified: Verified, run: ReaderRun, ending: Ending) -> Compar
     if run.rounded:  # those roots are of the folder's own values
         findings.established = [sentence for sentence in findings.established if "certified root" not in sentence]
         comparison.remarks += [f"{kind} up to rounding" for kind in sorted(run.rounded)]
-    if depends_on_seed(comparison.bundle) and run.own_seed != spec.seed:
+    if (depends_on_seed(comparison.bundle) or not is_first) and run.own_seed != spec.seed:
         comparison.remarks.append(OTHER_SEED)
         if run.own_seed is not None:
             object_to_seed(comparison)

@@ -216,6 +216,21 @@ def test_the_folder_may_come_from_a_later_training_of_a_sweep() -> None:
 
 
 @pytest.mark.thorough
+def test_the_publisher_cannot_choose_the_seed_of_an_earlier_phase() -> None:
+    text = START + (
+        "with solvent.record(model, optimizer, certify='first'):\n"
+        "    run_epoch(0)\n"
+        "model[1].p = 0\n"
+        "optimizer = torch.optim.SGD(model.parameters(), 0.1)\n"
+        "with solvent.record(model, optimizer, **TERMS):\n"
+        "    run_epoch(1)\n"
+    )
+    run(text.replace("# BEFORE", "torch.manual_seed(2)"))
+
+    assert "seed does not follow" in explain(text)
+
+
+@pytest.mark.thorough
 def test_a_folder_without_data_is_confirmed_only_by_equal_bits() -> None:
     text = PLAIN.replace('"include_data": True', '"include_data": False')
     run(text)
