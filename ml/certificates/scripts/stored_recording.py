@@ -9,18 +9,25 @@ import numpy as np
 
 from solvent.certificates import Verified
 from solvent.formats.rollouts import COMPLETIONS
+from solvent.machine.resources import available_memory
+from solvent.machine.sizes import format_size
 from solvent.ml.backend.inputs.embedded_tensors import read_embedded
 from solvent.ml.certificates.folder_tensors import map_model, read_leaves
 from solvent.ml.certificates.parts import list_parts
 from solvent.ml.certificates.program_costs import SMALL_BYTES, SMALL_OPERATIONS
+from solvent.ml.certificates.scripts.trainings import CannotContinue
 from solvent.ml.live.layout import Cut
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.job import JobInputs
 from solvent.ml.training.saved_models import input_files
 from solvent.ml.training.tensors import Tensors
+from solvent.runtime.commitments import tensor_bytes
+from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.spec import segment_count, segment_job
 
+BATCH_COPIES = 3
+"""A step has its batch as the folder stores it, as the script gives it, and as the program reads it."""
 INIT_COST_FACTOR = 8
 """How many times the size of the reader's model an init program may take, in operations and in bytes."""
 
@@ -47,6 +54,7 @@ class StoredRecording:
         samples = input_files.read_samples(verified.folder, spec)
         self._inputs = None
         if samples is not None and self._table is not None:
+            _validate_batch_size(spec)
             job = segment_job(spec, [b""] * segment_count(spec), 1)
             self._inputs = JobInputs(job, samples, self._table)
 
@@ -86,6 +94,15 @@ class StoredRecording:
         if init.gas > max(allowed, SMALL_OPERATIONS) or init.value_bytes > max(allowed, SMALL_BYTES):
             return {}
         return read_embedded(init, {name for name, _, _ in init.state})
+
+
+def _validate_batch_size(spec: TaskSpec) -> None:
+    """A small file of distinct rows can stand for batches of any size."""
+    size = spec.data.batch_size * sum(tensor_bytes(field.dtype, field.shape) for field in spec.data.fields)
+    if BATCH_COPIES * size > available_memory():
+        raise CannotContinue(
+            f"each of the folder's batches has {format_size(size)}, too much for this machine's memory"
+        )
 
 
 def find_rows(batch: Tensors, cut: Cut) -> np.ndarray | None:

@@ -15,6 +15,7 @@ import pytest
 
 import solvent
 from solvent import Request
+from solvent.ml.certificates.scripts import stored_recording
 from solvent.ml.live.engine import Engine
 from tests.solvent.certificates.local_folders import read_verdict
 from tests.solvent.certificates.scripts import SCRIPT, describe_claim
@@ -228,6 +229,14 @@ def test_the_publisher_cannot_choose_the_seed_of_an_earlier_phase() -> None:
     run(text.replace("# BEFORE", "torch.manual_seed(2)"))
 
     assert "seed does not follow" in explain(text)
+
+
+@pytest.mark.thorough
+def test_batches_that_exceed_the_memory_are_not_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    run(PLAIN)
+    monkeypatch.setattr(stored_recording, "available_memory", lambda: 500)
+
+    assert "too much for this machine's memory" in explain(PLAIN)
 
 
 @pytest.mark.thorough
