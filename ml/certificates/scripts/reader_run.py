@@ -41,8 +41,8 @@ OTHER_START = (
     "script has resumed from a checkpoint, run it where it finds none"
 )
 OTHER_BATCH = (
-    "Beyond rounding, that may come from another CPU, from a missing seed, or from a loop that resumed from a "
-    "checkpoint without the state of its random generators"
+    "The script or its data may have changed. Or that comes from another CPU, from a missing seed, or from a loop that "
+    "resumed from a checkpoint without the state of its random generators"
 )
 LATER = "That may come from an evaluation or a restart of the publisher's, which your run has left out"
 GOES_ON = "The folder ends after update {:,}. The script goes on, since it may return to those weights."
@@ -204,7 +204,7 @@ class ReaderRun(LiveRun):
             distance = Distance.FAR if published is None else measure_distance(cut.name, own, published)
             is_reward = self.samples_tokens and cut.name in (ADVANTAGES, IS_SCORED)
             if published is None or (distance > Distance.ROUNDING and not is_reward):
-                self._differ(self._describe_field(cut, own))
+                self._differ(self._describe_field(cut, own, published))
                 return fields
             if is_reward and cut.name == ADVANTAGES:
                 self.rewards.add(own, published)
@@ -231,8 +231,10 @@ class ReaderRun(LiveRun):
                 self.rounded.add("the learning rates")
         return {name: published[name] for name in scalars}
 
-    def _describe_field(self, cut: Cut, own: np.ndarray) -> Mismatch:
+    def _describe_field(self, cut: Cut, own: np.ndarray, published: np.ndarray | None) -> Mismatch:
         cause = f"in update {self.updates + 1:,}, the script's batch differs in {show_some([cut.name])}"
+        if not cut.shape and published is not None:
+            cause += f", a number of its loss: it is {own.item():.7g}, not {published.item():.7g}"
         if not self.samples_tokens:
             return Mismatch(f"{cause}. {OTHER_BATCH}")
         if self.updates and cut.name != COMPLETIONS:

@@ -240,6 +240,14 @@ def test_batches_that_exceed_the_memory_are_not_read(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.thorough
+def test_an_edited_number_of_the_loss_is_shown() -> None:
+    text = PLAIN.replace("model(x[rows]),", "model(x[rows]) * 0.5,")
+    run(text)
+
+    assert "it is 0.25, not 0.5. The script or its data may have changed" in explain(text.replace("0.5,", "0.25,"))
+
+
+@pytest.mark.thorough
 def test_a_folder_without_data_is_confirmed_only_by_equal_bits() -> None:
     text = PLAIN.replace('"include_data": True', '"include_data": False')
     run(text)
