@@ -46,6 +46,11 @@ class Batch(NamedTuple):
     derivatives: Tensor
     """Those of the update's loss by the ``log_probabilities``."""
 
+    @property
+    def has_signal(self) -> bool:
+        """Whether a row that is trained has an advantage. TRL may mask the truncated ones."""
+        return bool((self.inputs["advantages"].abs()[:, None] * self.inputs["completion_mask"]).max() > SIGNAL)
+
 
 def read_settings(trainer: Any) -> Facts:
     """Return what the step programs have fixed: the settings that TRL's loss reads, and those of the model's layers."""

@@ -131,6 +131,8 @@ class OnlineLoop:
         if is_resumed:
             require_accepted(resuming.find_differences(trainer, self._rounds), self._options.accepted)
             resuming.continue_order(trainer)
+            if resuming.has_other_schedule(trainer.lr_scheduler):
+                print_line(resuming.OTHER_SCHEDULE)
         elif trainer.state.global_step:
             print_line(NEW_TASK)
 
@@ -234,7 +236,7 @@ class OnlineLoop:
         guard.validate_unchanged(self._update_options, guard.read_options(trainer, self._optimizer), update, TOO_LATE)
         for batch in self._batches:
             guard.validate_derivatives(batch, update)
-        has_signal = any(batch.inputs["advantages"].abs().max() > guard.SIGNAL for batch in self._batches)
+        has_signal = any(batch.has_signal for batch in self._batches)
         if self._must_compare and has_signal and not self._rounds.loss.has_dropout and self._has_exact_weights():
             guard.compare_update(trainer, self._batches, norm)
             self._must_compare = False

@@ -6,6 +6,8 @@ import math
 from itertools import islice
 from typing import Any
 
+from torch.optim.lr_scheduler import LambdaLR
+
 from solvent.ml.online.prompts import unwrap_loader
 from solvent.ml.online.rounds import Rounds, Rows
 from solvent.ml.online.step import discarding_metrics
@@ -16,6 +18,11 @@ from solvent.ml.training.differences import Difference, Kind
 OTHER_ROUND = (
     "The last completions before the checkpoint now have other prompts or advantages. So the data or a reward function "
     "has changed, or is random, and `solvent verify --task` would not confirm the folder with this script."
+)
+OTHER_SCHEDULE = (
+    "The checkpoint was trained with another schedule of learning rates, as when max_steps or num_train_epochs has "
+    "changed. The folder will replay, but `solvent verify --task` will not confirm it with this script. For that, "
+    "train from the start."
 )
 
 
@@ -44,6 +51,14 @@ def _read_last_rows(trainer: Any) -> Rows | None:
     else:
         batches = state.global_step * trainer.args.gradient_accumulation_steps
     return next(islice(loader, max(0, batches - 1), None), None)
+
+
+def has_other_schedule(scheduler: Any) -> bool:
+    """Return whether a scheduler that is loaded from a checkpoint would not have reached the checkpoint's rates."""
+    if not isinstance(scheduler, LambdaLR):  # the state of any other has its whole schedule
+        return False
+    groups = zip(scheduler.lr_lambdas, scheduler.base_lrs, scheduler.get_last_lr(), strict=True)
+    return not all(math.isclose(factor(scheduler.last_epoch) * base, rate) for factor, base, rate in groups)
 
 
 def continue_order(trainer: Any) -> None:

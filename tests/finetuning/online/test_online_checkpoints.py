@@ -73,6 +73,17 @@ def test_resuming_notices_an_edited_reward(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.parametrize(("schedule", "is_told"), [("linear", True), ("constant", False)])
+def test_resuming_for_more_steps_says_if_the_script_no_longer_gives_the_earlier_rates(
+    schedule: str, is_told: bool, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    solvent.train(build_saving(tmp_path, max_steps=1, lr_scheduler_type=schedule), local=True)
+    longer = build_saving(tmp_path, max_steps=2, lr_scheduler_type=schedule)
+    assert solvent.train(longer, resume_from_checkpoint=True, local=True).global_step == 2
+    assert ("another schedule" in " ".join("".join(capsys.readouterr()).split())) == is_told
+
+
+@pytest.mark.thorough
 def test_another_reward_leaves_the_earlier_folder_and_gets_its_own(tmp_path: Path) -> None:
     solvent.train(build(tmp_path / "out", max_steps=1), local=True, certify=tmp_path / "model")
     task = online.read_task(tmp_path / "model")

@@ -19,7 +19,7 @@ from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.libraries import training_arguments
 from solvent.ml.errors import InvalidRequest, NoResult
-from solvent.ml.online import step, support
+from solvent.ml.online import guard, step, support
 from solvent.ml.rollouts.sampler import Sampler
 from tests.finetuning.online.online_trainers import build, build_lora, build_model, build_prompts, flatten
 
@@ -219,6 +219,15 @@ def test_a_step_that_scores_otherwise_than_trl_is_refused(tmp_path: Path, monkey
     monkeypatch.setattr(step.scoring, "compute_log_probabilities", lambda logits, tokens: own(logits * 1.1, tokens))
     with pytest.raises(UnsupportedTrainer, match="update 1 is not the one that TRL computes"):
         solvent.train(build(tmp_path), local=True)
+
+
+def test_truncated_completions_that_are_masked_do_not_use_up_the_comparison() -> None:
+    def has_signal(mask: list[list[int]]) -> bool:
+        inputs = {"advantages": torch.tensor([1.0, 0.0]), "completion_mask": torch.tensor(mask)}
+        return guard.Batch(inputs, *torch.zeros(3, 2, 2)).has_signal
+
+    assert has_signal([[1, 0], [0, 0]])
+    assert not has_signal([[0, 0], [1, 1]])
 
 
 @pytest.mark.thorough
