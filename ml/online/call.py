@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import ExitStack, closing
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import torch
 
@@ -31,6 +32,8 @@ from solvent.text.terminal import print_line
 DRAWS = "rollouts"
 """What stands for the draws of an online training in its task's seed."""
 NOT_FROM_UPDATE = "no update has its weights: a callback has changed them, or the trainer has made no update"
+_CALLS = WeakKeyDictionary[torch.nn.Module, int]()
+"""How often each model has been trained here. A later call must not draw the numbers of an earlier one again."""
 
 
 def train_online(
@@ -48,6 +51,9 @@ def train_online(
     """
     validate_trainer(trainer)
     model = unwrap(trainer.model)
+    earlier_calls = _CALLS.get(model, 0)
+    if seed is None:
+        seed = hash_seed(trainer.args.seed, DRAWS, str(earlier_calls) if earlier_calls else FIRST_CALL)
     with exposing_scales(model), ExitStack() as stack:
 
         def open_own(optimizer: torch.optim.Optimizer) -> LiveTraining:
@@ -55,7 +61,7 @@ def train_online(
             setup = LiveSetup(
                 model,
                 optimizer,
-                seed=hash_seed(arguments.seed, DRAWS, FIRST_CALL) if seed is None else seed,
+                seed=seed,
                 certify=certified.path,
                 include_data=certified.include_data,
                 kept={FOREIGN_TOKENS: torch.zeros(())},
@@ -68,6 +74,7 @@ def train_online(
         loop = OnlineLoop(trainer, prepare_sampling(trainer), options, open_own)
         result = loop.run()
         remember_advanced(model)
+        _CALLS[model] = earlier_calls + 1
         _certify(loop.training, certified, submit)
     return result
 

@@ -65,7 +65,7 @@ def record_mismatch(verified: Verified, run: ReaderRun, mismatch: Mismatch, excu
 def compare_ending(verified: Verified, run: ReaderRun, ending: Ending, is_first: bool) -> Comparison:
     """Compare the task that a script has given with the folder's.
 
-    :param is_first: Whether the script had no live training before. Any has also run with the folder's seed.
+    :param is_first: Whether the script had no live training before. One may have run with the folder's seed.
     """
     spec = run.stored.spec
     comparison = Comparison(as_submitted(verified.certified, spec, ending.bundle), SCRIPT)

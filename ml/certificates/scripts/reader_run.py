@@ -93,7 +93,9 @@ class ReaderRun(LiveRun):
         self._folder = folder
         self._on_outcome = on_outcome
         self._other_weights = self._take_first_weights(setup)  # before the training copies the buffers
-        super().__init__(replace(setup, seed=stored.spec.seed, certify=None, include_data=False), is_kept=False)
+        is_other_stage = self.samples_tokens and bool(self._other_weights)
+        seed = setup.seed if is_other_stage else stored.spec.seed
+        super().__init__(replace(setup, seed=seed, certify=None, include_data=False), is_kept=False)
 
     @property
     def _is_following(self) -> bool:

@@ -164,3 +164,12 @@ def test_a_bfloat16_base_under_mixed_precision_differs_only_by_rounding(tmp_path
     own, _, gap = online.train_both(lambda: build(tmp_path, parts=parts, bf16=True, beta=0.1))
     assert gap < 0.1
     assert {parameter.dtype for parameter in own.model.parameters() if not parameter.requires_grad} == {torch.bfloat16}
+
+
+@pytest.mark.thorough
+def test_a_later_call_draws_other_numbers(tmp_path: Path) -> None:
+    trainer = build(tmp_path, max_steps=1, learning_rate=1e-6)
+    rounds = online.watch_completions(trainer)
+    for _ in range(2):
+        solvent.train(trainer, local=True)
+    assert rounds[0] != rounds[1]
