@@ -186,7 +186,7 @@ class Recording:
         optimizer: Any = self.optimizer
         optimizer._optimizer_step_pre_hooks.move_to_end(self._step_hooks[0])
         optimizer._optimizer_step_post_hooks.move_to_end(self._step_hooks[1], last=False)
-        with self._refusing():
+        with delaying_interrupt(), self._refusing():
             self._begin().run_backward(self._tape, losses, backward)
         return None
 
