@@ -103,7 +103,7 @@ class Recording:
         if tape.depth or id(module) not in self._modules:
             return call(module, *args, **kwargs)
         self._end_autocast()
-        if not torch.is_grad_enabled() or torch.jit.is_tracing():  # as for TensorBoard's graph
+        if not torch.is_grad_enabled() or torch._C._is_tracing():  # as for TensorBoard's graph
             if module.training:  # batch norm changes its statistics
                 self._watch.run_unseen(self._log.note, module.buffers())
             return self._watch.run_unseen(call, module, *args, **kwargs)
