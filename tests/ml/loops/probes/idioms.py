@@ -62,7 +62,9 @@ HABITS = {
     "logs": habit(gradients="total = sum(float(q.grad.norm()) for q in model.parameters()) + loss.item()"),
     "losses summed as tensors": habit(enter="total, losses = 0, []", after="total += loss\nlosses.append(loss)"),
     "accuracy": habit(after="right = (logits.argmax(1) == y).sum().item() + logits.data.max(1)[1].numpy().sum()"),
-    "histograms": habit(after="np.histogram(p.detach().numpy()), p.data.std(), p.grad.data.cpu().numpy().max()"),
+    "histograms": habit(
+        after="np.histogram(p.detach().numpy()), p.data.std(correction=0), p.grad.data.cpu().numpy().max()"
+    ),
     "evaluation": habit(after=EVALUATION),
     "evaluation with gradients on": habit(after="model.eval()\ncriterion(model(x), y).item()\nmodel.train()"),
     "inference mode": habit(after="model.eval()\nwith torch.inference_mode():\n    model(x[:3])\nmodel.train()"),
