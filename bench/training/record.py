@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, redirect_stderr, redirect_stdout
 from pathlib import Path
-from statistics import median
+from statistics import mean
 from tempfile import TemporaryDirectory
 from typing import Any
 
@@ -22,7 +22,7 @@ from solvent.bench.training.architectures import Architecture, find_architecture
 UPDATES = {"MLP 784-128-64-10": 5000, "ResNet-8, 32x32": 150, "GPT 4x128, 128 tokens": 100}
 """The architectures, and the updates of a loop that takes PyTorch a few seconds."""
 ROUNDS = 5
-"""How many parts of a loop are timed. Their median leaves out the compilation, which the first has."""
+"""How many parts a loop has. The first compiles. All others count, since a few updates cost far more than the rest."""
 
 
 @contextmanager
@@ -62,7 +62,7 @@ def time_loop(architecture: Architecture, updates: int, is_recorded: bool) -> di
                 architecture.loss(model(inputs), targets).backward()  # type: ignore[no-untyped-call]
                 optimizer.step()
             rounds.append(time.process_time() - round_began)
-    return {"update_seconds": median(rounds) / (updates // ROUNDS), "block_seconds": time.process_time() - began}
+    return {"update_seconds": mean(rounds[1:]) / (updates // ROUNDS), "block_seconds": time.process_time() - began}
 
 
 def run(quick: bool, progress: Progress) -> Report:

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -14,6 +15,7 @@ from click.testing import CliRunner
 
 from solvent.bench.report import silent
 from solvent.bench.training import record, record_honest
+from solvent.bench.training.architectures import find_architecture
 from solvent.cli.bench import command
 from tests.bench.reports import require_document
 
@@ -32,6 +34,15 @@ def test_a_loop_is_timed_with_and_without_recording(monkeypatch: pytest.MonkeyPa
     [figures] = require_document(record.run(False, silent), "record").values()
     assert figures["recorded"]["block_seconds"] > figures["recorded"]["update_seconds"] > 0
     assert figures["update_ratio"] > 0
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_a_rare_expensive_update_counts_but_the_compilation_does_not(monkeypatch: pytest.MonkeyPatch) -> None:
+    rounds = [0, 100, 100, 101, 101, 102, 102, 111, 111, 112]
+    monkeypatch.setattr(record, "time", SimpleNamespace(process_time=iter([0, *rounds, 120]).__next__))
+    figures = record.time_loop(find_architecture("MLP 784-128-64-10"), record.ROUNDS, is_recorded=False)
+    assert figures == {"update_seconds": 3, "block_seconds": 120}
 
 
 def test_the_honest_loops_have_the_updates_that_the_help_states() -> None:
