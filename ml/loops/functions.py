@@ -15,7 +15,7 @@ from torch.nn import functional
 VIEWS = frozenset({"T", "mT", "H", "mH", "data", "real", "imag"})
 """The attributes of a tensor that compute a tensor."""
 READS = frozenset(
-    {"size", "dim", "numel", "item", "tolist", "numpy", "is_floating_point", "is_contiguous", "retain_grad"}
+    {"size", "dim", "numel", "is_floating_point", "is_contiguous", "retain_grad"}
     | {"__len__", "__bool__", "__deepcopy__", "__reduce_ex__", "__setstate__", "share_memory_", "_set_grad_enabled"}
 )
 WRITING_OPERATORS = frozenset(
