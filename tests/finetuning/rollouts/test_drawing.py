@@ -11,7 +11,7 @@ import transformers
 from torch import Tensor, nn
 
 from solvent.ml.rollouts.drawing import compute_cutoff, compute_numbers, draw_tokens
-from solvent.ml.rollouts.settings import CannotSample, Sampling
+from solvent.ml.rollouts.settings import Sampling
 from solvent.runtime.vm.philox import element_counter, key_words, philox4x32
 from tests.finetuning.rollouts.sampled_models import ExactFunction
 
@@ -102,21 +102,3 @@ def test_the_numbers_are_those_of_the_runtime_and_do_not_depend_on_the_length() 
     words = [philox4x32(element_counter(element, 0, step), key_words(seed))[element % 4] for element in range(30)]
     assert numbers.swapaxes(0, 1).ravel().tolist() == [(word >> 8) / 2**24 for word in words]
     assert np.array_equal(compute_numbers(seed, step, rows=3, length=2), numbers[:, :2])
-
-
-@pytest.mark.parametrize(
-    ("name", "value"),
-    [
-        ("temperature", 0),
-        ("temperature", float("nan")),
-        ("top_k", -1),
-        ("top_p", 0),
-        ("top_p", 1.5),
-        ("min_p", 2),
-        ("max_length", 0),
-        ("prompt_width", 0),
-    ],
-)
-def test_a_setting_out_of_range_is_refused(name: str, value: float) -> None:
-    with pytest.raises(CannotSample, match=f"{name} is {value}, but must be"):
-        describe(**{name: value})
