@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 import numpy as np
+import torch
 
-from solvent.machine.resources import count_cores
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.step_executor import StepExecutor
@@ -53,7 +53,7 @@ class Engine:
         self.step: int | None = None
         self.unsaved_seconds = 0.0
         self._seed = seed
-        self._backend = open_backend("cpu", count_cores())
+        self._backend = open_backend("cpu", torch.get_num_threads())
         self._views: Tensors = {}
         self._interim_step: int | None = None
         """The step of the latest saved state that no caller has asked for."""
