@@ -1,12 +1,11 @@
 """``solvent bench rollouts --updates N``: the CPU time of GRPO's updates with `solvent.train`, compared with TRL's.
 
-Both train SmolLM2-135M-Instruct with LoRA in float32, on one core, without activation checkpointing. TRL generates as
+Both train SmolLM2-135M-Instruct with LoRA in float32, on one thread, without activation checkpointing. TRL generates as
 many tokens as Solvent's longest completion has, and then trains on Solvent's completions.
 """
 
 from __future__ import annotations
 
-import os
 import tempfile
 import time
 from collections.abc import Callable, Sequence
@@ -41,8 +40,6 @@ class Timed(NamedTuple):
 def run(quick: bool, progress: Progress, updates: int) -> Report:
     """Train on completions of full length, and unless ``quick``, on ones that end with their first sentence."""
     torch.set_num_threads(1)
-    if hasattr(os, "sched_setaffinity"):  # Solvent takes a thread for each core
-        os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[-1:])
     progress(f"{updates} updates with Solvent")
     own = _time(updates, (), _train_exactly)
     progress(f"{updates} updates with TRL")

@@ -12,7 +12,6 @@ import torch
 from torch import Tensor
 
 from solvent.formats.rollouts import ADVANTAGES, COMPLETIONS, FOREIGN_TOKENS, IS_SCORED
-from solvent.machine.resources import count_cores
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.ml.capture.frontends.trainers.patching import bind_late
 from solvent.ml.capture.user_step.wrappers import unwrap
@@ -164,7 +163,7 @@ class Rounds:
         if stored := [fields for number in steps if (fields := training.recorded(number))]:  # only a reader has them
             return np.concatenate([self._widen_completions(fields[COMPLETIONS]) for fields in stored])
         if self._sampler is None:
-            self._sampler = Sampler(self._model, self._sampling, len(prompts), count_cores())
+            self._sampler = Sampler(self._model, self._sampling, len(prompts), torch.get_num_threads())
             if not training.steps:  # only a program gives the state its form
                 training.prepare(self._build_example(), self._trainer.current_gradient_accumulation_steps)
         group = self._trainer.num_generations

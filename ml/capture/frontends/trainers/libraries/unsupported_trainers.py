@@ -9,7 +9,7 @@ from typing import Any
 from solvent.ml.capture.frontends.trainers.errors import UnsupportedTrainer
 from solvent.runtime.errors import SolventError
 
-GENERATES = "it trains on text that the model generates during training, but a task's batches must be known in advance"
+GENERATES = "it trains on text that the model generates during training, which only GRPO and RLOO may do"
 REFUSED_TRAINERS = {
     "AsyncGRPOTrainer": GENERATES,
     "OnlineDPOTrainer": GENERATES,
