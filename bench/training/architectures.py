@@ -7,13 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from itertools import pairwise
 
 import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
-from solvent.bench.training.lora_llama import LoraLlama
+from solvent.bench.training import bert
+from solvent.bench.training.lora_llama import Heads, LoraLlama
 from solvent.bench.training.models import build_model, random_samples
 from solvent.ml.training.datasets.data import Dataset
 
@@ -157,10 +159,34 @@ def _resnet() -> nn.Module:
     return nn.Sequential(*stem, *blocks, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(64, 10))
 
 
+def _build_stem() -> list[nn.Module]:
+    """The first layers of a ResNet for images of 224 x 224."""
+    return [nn.Conv2d(3, 64, 7, 2, 3, bias=False), nn.BatchNorm2d(64), nn.ReLU(), nn.MaxPool2d(3, 2, 1)]
+
+
+def _resnet18() -> nn.Module:
+    """ResNet-18 (11.7 million parameters) for images of 224 x 224 and a thousand classes."""
+    layers = _build_stem()
+    for inner, outer in pairwise((64, 64, 128, 256, 512)):
+        layers += [Residual(inner, outer, outer // inner), Residual(outer, outer, 1)]
+    return nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(512, 1000))
+
+
+def _vgg11() -> nn.Module:
+    """The convolutions of VGG-11 with batch norm (Simonyan and Zisserman 2015), and one linear layer."""
+    layers: list[nn.Module] = []
+    inner = 3
+    for stage in ((64,), (128,), (256, 256), (512, 512), (512, 512)):
+        for outer in stage:
+            layers += [nn.Conv2d(inner, outer, 3, padding=1), nn.BatchNorm2d(outer), nn.ReLU()]
+            inner = outer
+        layers.append(nn.MaxPool2d(2))
+    return nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(inner, 10))
+
+
 def resnet50(depths: tuple[int, ...] = (3, 4, 6, 3)) -> nn.Module:
     """ResNet-50 (25.6 million parameters) for images of 224 x 224 and a thousand classes."""
-    layers: list[nn.Module] = [nn.Conv2d(3, 64, 7, 2, 3, bias=False), nn.BatchNorm2d(64), nn.ReLU()]
-    layers.append(nn.MaxPool2d(3, 2, 1))
+    layers = _build_stem()
     inner = 64
     for width, blocks in zip((64, 128, 256, 512), depths, strict=True):
         for number in range(blocks):
@@ -178,6 +204,12 @@ def _images(channels: int, size: int, count: int = 256) -> Dataset:
 def _texts(length: int, vocabulary: int = 96) -> Dataset:
     tokens = np.random.default_rng(0).integers(0, vocabulary, (256, length + 1), dtype=np.int32)
     return Dataset({"tokens": tokens[:, :-1].copy(), "next": tokens[:, 1:].copy()})
+
+
+def _labelled_texts(length: int) -> Dataset:
+    random = np.random.default_rng(0)
+    tokens = random.integers(0, bert.TOKENS, (256, length), dtype=np.int32)
+    return Dataset({"tokens": tokens, "label": random.integers(0, bert.CLASSES, 256, dtype=np.int32)})
 
 
 def build_chats(length: int, vocabulary: int) -> Dataset:
@@ -255,6 +287,46 @@ CHATS = replace(
     batch=2,
 )
 LLAMAS = (LLAMA, LONG_TEXTS, CHATS)
+QWEN3 = replace(
+    LLAMA,
+    name="Qwen3 2x1024 with LoRA, 1700 tokens",
+    build=lambda: LoraLlama(4096, 1024, 3072, 2, 8, heads=Heads(16, 128, are_normalized=True)),
+    data=lambda: _texts(1700, 4096),
+    batch=1,
+)
+"""Two layers of Qwen3-0.6B. The vocabulary is small, so that the output layer does not dominate."""
+RESNET18 = Architecture("ResNet-18, 224x224", _resnet18, lambda: _images(3, 224, 32), _CLASSES, _sgd, 8, 1, 5)
+BERT = Architecture(
+    name="BERT 4x768, 128 tokens",
+    build=lambda: bert.BertClassifier(768, 12, 4),
+    data=lambda: _labelled_texts(128),
+    loss=_CLASSES,
+    optimizer=_adamw,
+    batch=8,
+    steps=1,
+    pairs=5,
+)
+FINE_TUNED = (
+    QWEN3,
+    replace(
+        QWEN3,
+        name="Decoder 2x960 with LoRA, 512 tokens",  # two layers of SmolLM2-360M
+        build=lambda: LoraLlama(4096, 960, 2560, 2, 5),
+        data=lambda: _texts(512, 4096),
+        batch=4,
+    ),
+    RESNET18,
+    replace(RESNET18, name="VGG-11, 96x96", build=_vgg11, data=lambda: _images(3, 96, 32)),
+    BERT,
+    replace(
+        BERT,
+        name="MiniLM 6x384, 64 tokens",
+        build=lambda: bert.BertClassifier(384, 12, 6),
+        data=lambda: _labelled_texts(64),
+        batch=32,
+    ),
+)
+"""Decoders, CNNs and encoders as users fine-tune them. The kernels were tuned to the first of each kind only."""
 TINY_LLAMA = replace(
     LLAMA,
     name="Llama 1x128 with LoRA, 32 tokens",
@@ -267,5 +339,5 @@ TINY_LLAMA = replace(
 
 def find_architecture(name: str) -> Architecture:
     """Return the model with that name, large or not."""
-    known = (*ARCHITECTURES, *LARGE, *LLAMAS, TINY_LLAMA)
+    known = (*ARCHITECTURES, *LARGE, *LLAMAS, *FINE_TUNED, TINY_LLAMA)
     return next(architecture for architecture in known if architecture.name == name)

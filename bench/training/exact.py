@@ -14,7 +14,7 @@ from typing import Any
 
 from solvent.bench.process_usage import Spent
 from solvent.bench.report import Progress, Report, Table, silent
-from solvent.bench.training.architectures import ARCHITECTURES, LARGE, LLAMAS, Architecture
+from solvent.bench.training.architectures import ARCHITECTURES, FINE_TUNED, LARGE, LLAMAS, Architecture
 from solvent.bench.training.exact_operators import KINDS
 from solvent.bench.training.exact_proof import measure_disputes
 from solvent.bench.training.exact_sides import (
@@ -100,10 +100,32 @@ def measure_model(architecture: Architecture, names: tuple[str, ...], device: st
     }
 
 
+def measure_briefly(architecture: Architecture, device: str, pairs: int, steps: int) -> Row:
+    """Return what `measure_model` does, but only of the exact kernels and eager PyTorch, on one thread."""
+    row: Row = {"model": architecture.name, "peak_bytes": {}, "operators": {}, "proof": None, "failures": {}}
+    with (
+        SideProcess("eager", architecture.name, device) as eager,
+        SideProcess("exact", architecture.name, device) as exact,
+    ):
+        eager.ask("use", 1, 1)
+        facts = exact.ask("use", 1, 1)
+        times = compare({"exact": measure(exact, eager, pairs, steps)})
+        for side in (exact, eager):
+            row["peak_bytes"][side.side] = side.ask("peak")
+            row["operators"][side.side] = side.ask("operators", 1)
+    return {**row, "times": [{"threads": 1, **facts, **times}]}
+
+
 def choose_sides(quick: bool, matmuls: dict[str, Matmul]) -> tuple[str, ...]:
     """Return the sides to measure. Autocast is left out where it cannot be the fastest, and would take hours."""
     autocast = AUTOCAST_SIDES if _bfloat16_slowdown(matmuls) <= SLOWEST_BFLOAT16 else ()
     return tuple(name for name in (*ALL_SIDES, INT8, *autocast) if not (quick and name.endswith("compiled")))
+
+
+def choose_models(quick: bool, only: str) -> list[Architecture]:
+    """Return the models to measure."""
+    large = (*(() if quick else (*LARGE, *LLAMAS)), *(FINE_TUNED if only or not quick else ()))
+    return [architecture for architecture in (*ARCHITECTURES, *large) if only.lower() in architecture.name.lower()]
 
 
 def _bfloat16_slowdown(matmuls: dict[str, Matmul]) -> float:
@@ -120,7 +142,8 @@ def run(
 ) -> Report:
     """Measure every model, or those with ``only`` in their names; ``pairs`` and ``steps`` override how long.
 
-    Quick leaves torch.compile and the large models out.
+    Quick leaves torch.compile and the large models out. Of those, ``only`` can still select the `FINE_TUNED` ones,
+    which are then measured briefly.
     """
     kernels = open_backend(device).name
     busy = prepare_environment()
@@ -128,16 +151,15 @@ def run(
         matmuls = probe.ask("matmuls")
     names = choose_sides(quick, matmuls)
     models = []
-    chosen = [
-        architecture
-        for architecture in (*ARCHITECTURES, *(() if quick else (*LARGE, *LLAMAS)))
-        if only.lower() in architecture.name.lower()
-    ]
-    for architecture in chosen:
+    for architecture in choose_models(quick, only):
         times = pairs or (3 if quick else architecture.pairs)
         count = steps or max(1, architecture.steps // (2 if quick else 1))
-        progress(f"{architecture.name}: {times} times {count} steps of {', '.join(names)}; one thread, then two")
-        models.append(measure_model(architecture, names, device, times, count))
+        if quick and architecture in FINE_TUNED:
+            progress(f"{architecture.name}: {times} times {count} steps of exact, eager; one thread")
+            models.append(measure_briefly(architecture, device, times, count))
+        else:
+            progress(f"{architecture.name}: {times} times {count} steps of {', '.join(names)}; one thread, then two")
+            models.append(measure_model(architecture, names, device, times, count))
     if not only:
         progress("disputes")
     figures = {
@@ -242,7 +264,7 @@ def _int8_times(models: list[Row]) -> Table:
     others = (*ALL_SIDES, *AUTOCAST_SIDES)
     rows = []
     for model in models:
-        for row in model["times"]:
+        for row in model["times"] if INT8 in model["operators"] else ():
             ratios = [row.get(f"{INT8}_{name}_cpu_ratio") for name in others]
             rows.append(
                 (
@@ -280,7 +302,7 @@ def _memory(models: list[Row]) -> Table:
 def _operators(models: list[Row]) -> Table:
     rows = []
     for model in models:
-        ours, theirs, int8 = (model["operators"][name] for name in ("exact", "eager", INT8))
+        ours, theirs, int8 = (model["operators"].get(name, {}) for name in ("exact", "eager", INT8))
         total = sum(ours.values())
         for kind in KINDS:
             mine, other = ours.get(kind, 0.0), theirs.get(kind, 0.0)
@@ -295,7 +317,7 @@ def _operators(models: list[Row]) -> Table:
                     f"{mine / total:.0%}",
                     f"{1e6 * other:,.0f}",
                     ratio,
-                    f"{1e6 * int8.get(kind, 0.0):,.0f}",
+                    f"{1e6 * int8.get(kind, 0.0):,.0f}" if int8 else "-",
                 )
             )
     columns = ("model", "operators", ">exact us", ">share", ">eager us", ">ratio", ">int8 us")

@@ -141,7 +141,7 @@ class ExactSide:
         schedule = getattr(run.machine, "schedule", run.placement.schedule)
         step = getattr(run.machine, "fast_step", run.placement.step)  # only the C kernels have one
         taken: list[list[float]] = [[] for _ in step]
-        for number in range(steps + 1):
+        for number in range(steps):
             run.load_step(self.job, self.inputs.batch(number), self.inputs.scalars(number))
             for index, times in enumerate(taken, step.start):
                 start = time.perf_counter()
@@ -149,7 +149,7 @@ class ExactSide:
                 times.append(time.perf_counter() - start)
         seconds_by_kind: dict[str, float] = defaultdict(float)
         for instruction, times in zip(schedule[step.start :], taken, strict=True):
-            seconds_by_kind[EXACT_KINDS.get(instruction.op, "element-wise")] += median(times[1:])
+            seconds_by_kind[EXACT_KINDS.get(instruction.op, "element-wise")] += median(times)
         return dict(seconds_by_kind)
 
 

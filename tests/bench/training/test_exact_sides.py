@@ -6,8 +6,17 @@ import pytest
 import torch
 
 from solvent.bench.process_usage import Spent
-from solvent.bench.training.architectures import ARCHITECTURES, CHATS, IGNORED_LABEL, LLAMA, PADDING_TOKEN, build_chats
-from solvent.bench.training.exact import _remarks, choose_sides, compare
+from solvent.bench.training.architectures import (
+    ARCHITECTURES,
+    CHATS,
+    IGNORED_LABEL,
+    LLAMA,
+    PADDING_TOKEN,
+    QWEN3,
+    RESNET18,
+    build_chats,
+)
+from solvent.bench.training.exact import _remarks, choose_models, choose_sides, compare
 from solvent.bench.training.exact_sides import open_side
 from solvent.bench.training.lora_llama import LoraLlama
 from solvent.bench.training.torch_matmuls import name_library
@@ -18,6 +27,19 @@ def test_autocast_is_left_out_where_bfloat16_is_emulated(gflops, autocast):
     matmuls = {"float32": {"gflops": 75.0}, "bfloat16": {"gflops": gflops}}
     assert set(choose_sides(False, matmuls)) == {"exact", "int8", "eager", "compiled"} | autocast
     assert set(choose_sides(True, matmuls)) == {"exact", "int8", "eager"} | autocast - {"bfloat16_compiled"}
+
+
+def test_a_quick_run_measures_a_fine_tuned_model_only_if_it_is_named():
+    assert choose_models(quick=True, only="") == list(ARCHITECTURES)
+    assert choose_models(quick=True, only="resnet-18") == [RESNET18]
+    assert RESNET18 in choose_models(quick=False, only="")
+
+
+@pytest.mark.extended
+def test_resnet_18_and_the_layers_of_qwen3_have_their_published_sizes():
+    with torch.device("meta"):
+        assert sum(one.numel() for one in RESNET18.build().parameters()) == 11_689_512
+        assert sum(one.numel() for one in QWEN3.build().blocks[0].parameters() if not one.requires_grad) == 15_730_944
 
 
 def test_the_remarks_state_no_development_targets():
