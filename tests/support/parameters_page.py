@@ -24,46 +24,27 @@ TEMPLATE = """\
 
 # Parameters
 
-This page lists the fees, stakes, deadlines and limits that a new network runs with. \
-Look up here how long something takes, or what it costs.
-The [glossary](glossary.md) explains the terms, and [Incentives](../design/incentives.md) the reasons for the fines, \
+This page lists the fees, stakes, deadlines and limits that a new network runs with.
+[Concepts](../concepts.md) and the [glossary](glossary.md) explain the terms, \
+and [Incentives](../design/incentives.md) the reasons for the fines, \
 stakes and jackpots.
 
-A network starts from a *preset*, a named set of values: `dev`, `testnet`, `canary` or `mainnet`.
-Its *genesis file*, which defines the first block, can override a value, as in \
+A network starts from a preset: `dev`, `testnet`, `canary` or `mainnet`.
+Its genesis file can override a value, as in \
 `"parameters": {{"blobs": {{"receipts": 2}}}}`, and \
 [votes](../guides/governance.md) can change some later.
-This page has the values that a new network gets. \
 In the source code, the presets list the first release's values, \
-and each upgrade of the *runtime*, the chain's rules, may change some.
+and each runtime upgrade may change some.
 
 The chain counts time in blocks. This page converts them to rounded times: on `testnet`, 300 blocks of 2 s are 10 min.
 A real deadline is usually later than the table says. Most deadlines add time for the task's size, \
 and the chain's clock for deadlines [can pause](../design/disputes.md#timeouts).
 A development chain (`solvent dev`) makes blocks as it needs them, so its times can be shorter or longer.
 
-The tables use these terms:
-
-- A *draw* is the chain's random choice of workers. A *job* is one worker's work on one task, \
-in the *role* of solver or verifier.
-- A *bond* is a deposit. A worker's *stake* is the part of its bond that it can lose by one job.
-- A *proof* is the hashes of a solver's checkpoints. In an *audit*, a verifier replays all or some segments, \
-and gives a *verdict*: pass or fail.
-  A *challenger* disputes a result. It posts only a hash of its challenge at first, and *reveals* the challenge later.
-- A *witness* is a hash by which a verifier shows that it has replayed. In a few audits, the verifier must post a \
-false witness: a *forced error*.
-- A *whistleblower* is a worker that rechecks audits, and places a *bet* if a witness is false.
-  Finding a forced error wins a *jackpot* from an account called the *pot*.
-- The *replay's price* is the verifier's fee for the segments that its witness covers. \
+The *replay's price* is the verifier's fee for the segments that its witness covers. \
 A jackpot is a multiple of that price.
-  A witness covers only segments of at least two training steps. \
+A witness covers only segments of at least two training steps. \
 In a [full audit](../design/incentives.md#full-audits), it covers only a sample of them.
-- A [*tolerant*](../guides/tolerance.md) task may differ from its replay by a *tolerance*. \
-Its *noise profile* measures its rounding noise before training.
-- A *placement* is a set of a task's files that paid *holders* or the validators store. \
-A *demand* is a request on the chain that a solver make a checkpoint available.
-- The *treasury* is the chain's own account. A *referendum* is a vote of the token holders, \
-and the *council* is a group that they elect.
 
 ## By preset
 
@@ -81,8 +62,7 @@ and the *council* is a group that they elect.
 
 ## Presence
 
-From runtime version 7, a worker shows that it is online by renewing a *lease*. \
-If it [goes offline](../design/incentives.md#workers-that-go-offline), the lease expires and it gets no new jobs.
+If a worker [goes offline](../design/incentives.md#workers-that-go-offline), its lease expires and it gets no new jobs.
 The times below hold on all presets but `dev`, which has no leases. No vote changes them.
 
 Renewals take space in blocks, so a large network has each worker renew less often. \
