@@ -48,8 +48,8 @@ def record(
     :param optimizer: the optimizer whose ``step()`` the loop calls.
     :param certify: a folder for the weights that the model ends with, a model card and a certificate
         (docs/guides/certificates.md). Solvent checks that the folder is usable before the first update.
-    :param include_data: also publish the first weights and all data that the loss has read, so that anybody can replay
-        the training.
+    :param include_data: also publish the first weights, all data that the loss has read, the step programs and the
+        learning rates, so that anybody can replay the training.
     :raises SolventError: for an unusable argument, or at the first update in which the loop does something else than
         the certified training. It names the cause and your line. The updates before it are certified in a folder
         beside ``certify``, which is not written.
@@ -74,7 +74,8 @@ def record(
     model = unwrap(model)
     _validate_objects(model, optimizer)
 
-    recording = Recording(LiveSetup(model, optimizer, certify=Path(certify), include_data=include_data))
+    setup = LiveSetup(model, optimizer, certify=Path(certify), include_data=include_data, may_show_rows=True)
+    recording = Recording(setup)
     with recording.running():
         yield recording
 

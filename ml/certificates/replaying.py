@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
+from dataclasses import replace
 from functools import cached_property, partial
 from itertools import chain
 from itertools import count as count_from
@@ -75,6 +76,8 @@ def replay_folder(
     :returns: The segments that matched: the training's, or if there is none, the scores'.
     :raises InvalidCertificate: A result is false, or a published input contradicts the certificate.
     """
+    if outcome is not None and outcome.training is not None:
+        verified = replace(verified, certified=verified.certified.with_steps(outcome.training.record.train))
     with reporting(on_progress) if on_progress else nullcontext(), examining(TRAINING):
         replay = _FolderReplay(verified, options, outcome or TaskOutcome(), on_plan or (lambda _: None))
         replay.plan()

@@ -122,6 +122,11 @@ def require_replayable(certified: Certified, task: SettledTask, segments: range)
     """Raise `CannotReplay` unless the result of these segments can be computed and compared."""
     if task.spec.mode != tasks.EXACT:
         raise CannotReplay(f"task {show_hash(task.id)} is tolerant, so a replay would not give the same bits")
+    if certified.withholds_programs:
+        raise CannotReplay(
+            "the folder lacks the rows, and with them the step programs. Its publisher can add both with "
+            "include_data=True. Otherwise pass a --task that gives them"
+        )
     if "programs" in certified.list_lacking(task):
         raise CannotReplay(f"the certificate lacks the programs of task {show_hash(task.id)}")
     if not task.checkpoints and segments.stop < task.segments.stop:

@@ -17,6 +17,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from solvent.ml.backend.inputs.embedded_tensors import upload_numbers
 from solvent.ml.backend.objects.optimizer_state import without_state
 from solvent.ml.capture.batches.arrangement import BatchObjective
 from solvent.ml.capture.config import Supervised, TrainingConfig
@@ -104,7 +105,7 @@ def compile_first(setup: LiveSetup, batch: LiveBatch, variant: Variant, folder: 
         bundle = write_bundle(compilation, folder, caches_weights=False)
     if compilation.refusals:
         raise StepRefused(compilation.refusals[0].text)
-    return compiled, bundle
+    return compiled, upload_numbers(bundle) if setup.may_show_rows else bundle
 
 
 @taking_turn()

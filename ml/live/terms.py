@@ -54,6 +54,14 @@ class LiveSetup:
     """A tokenizer, whose files the folder gets."""
     expected_steps: int | None = None
     """For the forecast of the disk."""
+    may_show_rows: bool = False
+    """Whether any Python number may have been computed from a row, as in a user's own loop. The init program then
+    holds no such number, and the folder gets the step programs and the step scalars only with ``include_data``."""
+
+    @property
+    def publishes_only_programs(self) -> bool:
+        """Whether a folder gets the programs without the rows, so that they must hold none."""
+        return not self.include_data and not self.may_show_rows
 
 
 class LiveBatch(NamedTuple):

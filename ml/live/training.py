@@ -43,7 +43,7 @@ from solvent.ml.live.limits import Disk, Length
 from solvent.ml.live.mirrors import MODEL, Marker, list_mirrors
 from solvent.ml.live.plan import LiveProgram, Plan, join_live_programs
 from solvent.ml.live.terms import DiskTooSmall, LiveBatch, LiveSetup, StepRefused, TooManyPrograms
-from solvent.ml.local.folders import write_local_folder
+from solvent.ml.local.folders import write_local_folder, write_without_steps
 from solvent.ml.local.run import SAVE_SECONDS, STOP_SECONDS, Finished
 from solvent.ml.training.bundle import save_hyperparameters, save_seed
 from solvent.ml.training.checkpoints.partial_checkpoints import note_roots
@@ -196,7 +196,7 @@ class LiveRun:
         index = known.index((program.code, program.cuts)) if (program.code, program.cuts) in known else len(known)
         plan = engine.plan if index < len(known) else self._extend_plan(program)
         self._length.validate(journal, plan, index)
-        if self.setup.certify is not None and not self.setup.include_data:
+        if self.setup.certify is not None and self.setup.publishes_only_programs:
             require_no_rows_in(program.checked, rows)
         if plan is not engine.plan:
             engine.adopt(plan)
@@ -305,7 +305,8 @@ class LiveRun:
         written = journal.facts.setdefault("written", [])
         if expand_home(folder).absolute() == self.setup.certify:
             ownership.validate_result(folder, {task.final_root, *map(bytes.fromhex, written)})
-        require_no_rows(bundle, False, self.setup.include_data)
+        if self.setup.publishes_only_programs:
+            require_no_rows(bundle, is_private=False, include_data=False)
         written.append(task.final_root.hex())
         # An earlier end of these very steps needs no backup. Otherwise a block for each epoch would leave one each.
         ends = journal.facts.setdefault("ends", {})
@@ -317,7 +318,10 @@ class LiveRun:
                 journal.save()
             loss = float(journal.collect("loss")[task.spec.steps - 1])
         include_data = self.setup.include_data
-        write_local_folder([finished.result], finished.state, folder, include_data, is_passed, print_line, loss)
+        if self.setup.may_show_rows and not include_data:
+            write_without_steps(finished.result, finished.state, folder, is_passed, print_line, loss)
+        else:
+            write_local_folder([finished.result], finished.state, folder, include_data, is_passed, print_line, loss)
 
     def close(self) -> None:
         if self._engine is not None:

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from solvent.certificates.evidence import LocalEvidence, LocalTask
-from solvent.certificates.plans import require_room, split_programs
+from solvent.certificates.plans import encodes_plan, require_room, split_programs
 from solvent.certificates.validation import verify_tasks
 from solvent.ml.backend.folders.folder_inputs import Warn, add_training_inputs
 from solvent.ml.training.bundle import Bundle
@@ -99,11 +99,29 @@ def write_local_model(
 ) -> int:
     """Do as `write_local_folder`, without the tasks' inputs."""
     validate_destination(folder)
-    evidence = build_evidence(lineage)
-    shown_loss = final_loss if final_loss is not None and math.isfinite(final_loss) else None
-    # No chain has refused an invalid task, so a reader would be the first to.
-    finished = FinishedTask(evidence, verify_tasks(evidence), state, lineage[-1].bundle, shown_loss)
+    finished = _describe_finished(build_evidence(lineage), state, lineage[-1].bundle, final_loss)
     return write_finished(finished, folder, None, include_data, discards_earlier, warn)
+
+
+def write_without_steps(
+    result: LocalResult, state: Tensors, folder: Path, discards_earlier: bool, warn: Warn, final_loss: float
+) -> None:
+    """Do as `write_local_folder` without the rows, for a task whose step programs and scalars may show them.
+
+    The folder gets only the roots of those, and the programs' order.
+    """
+    validate_destination(folder)
+    task, bundle = result
+    plans = filter(encodes_plan, split_programs([bundle.record.train]))
+    evidence = LocalEvidence((task,), (*plans, bundle.record.init))
+    write_finished(_describe_finished(evidence, state, bundle, final_loss), folder, None, False, discards_earlier, warn)
+    add_training_inputs(folder, state, {task.id: bundle}, False, warn)
+
+
+def _describe_finished(evidence: LocalEvidence, state: Tensors, bundle: Bundle, loss: float | None) -> FinishedTask:
+    shown_loss = loss if loss is not None and math.isfinite(loss) else None
+    # No chain has refused an invalid task, so a reader would be the first to.
+    return FinishedTask(evidence, verify_tasks(evidence), state, bundle, shown_loss)
 
 
 def build_evidence(lineage: Sequence[LocalResult]) -> LocalEvidence:

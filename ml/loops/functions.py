@@ -16,6 +16,7 @@ VIEWS = frozenset({"T", "mT", "H", "mH", "data", "real", "imag"})
 """The attributes of a tensor that compute a tensor."""
 READS = frozenset(
     {"size", "dim", "numel", "is_floating_point", "is_contiguous", "retain_grad"}
+    | {"item", "tolist", "numpy", "__array__", "__float__", "__int__"}
     | {"__len__", "__bool__", "__deepcopy__", "__reduce_ex__", "__setstate__", "share_memory_", "_set_grad_enabled"}
 )
 WRITING_OPERATORS = frozenset(

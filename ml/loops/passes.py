@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable, Container, Hashable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
-from functools import cache, cached_property
+from functools import cached_property
 from types import FunctionType
 from typing import Any, NamedTuple
 
@@ -20,7 +20,6 @@ from solvent.ml.loops.edits import as_array
 from solvent.ml.loops.errors import Fault, Line
 from solvent.ml.loops.functions import Function, list_tensors, thaw
 from solvent.ml.loops.masks import Masks, Streams
-from solvent.ml.loops.readouts import Readouts, list_floats
 from solvent.ml.loops.tape import Call, Data, Operand, Own, Result
 
 UNSEEN_PATH = (
@@ -30,11 +29,6 @@ UNSEEN_PATH = (
 OTHER_STEP = (
     "this call drew its random numbers, as for dropout, before the loop knew which backward pass they belong to. Call "
     "zero_grad() before the forward pass, and backward() before the next forward pass"
-)
-PUBLIC_NUMBER = (
-    "this call of {} takes the number {}, which seems to come from a tensor, as through item() or float(). The "
-    "certificate would publish it in a program. Pass a tensor instead, with detach() if it needs no gradient, or "
-    "publish the data with include_data=True"
 )
 PAD = "pad the batches to a few fixed shapes, as a Hugging Face collator does with pad_to_multiple_of"
 SAME_CALLS = (
@@ -270,23 +264,17 @@ class Batches:
     """Turns passes into the batches of a live training. Mutable.
 
     A number in the loop's arithmetic is a field, since it may be mixup's or a schedule's. One within the model is a
-    constant of the program until it changes, unless it may have been read out of a tensor.
+    constant of the program until it changes.
     """
 
-    readouts: Readouts
-    includes_data: bool
     _variants: dict[Recipe, _Variant] = field(default_factory=dict)
 
     def build(self, playback: Playback, clip_norm: float | None) -> LiveBatch:
-        """Return the batch that repeats a pass. Raises `Fault` if its program would publish withheld data."""
+        """Return the batch that repeats a pass."""
         data = playback.data
         variant = self._variants.get(playback.recipe)
         if variant is None:
-            if not self.includes_data:
-                self._validate_arguments(playback)
             numbers = {place: float(one.value) for place, one in enumerate(data) if one.is_in_model}
-            suspects = set(filter(self.readouts.may_be_data, set(numbers.values())))
-            numbers = {place: number for place, number in numbers.items() if number not in suspects}
             variant = self._variants[playback.recipe] = _Variant(len(self._variants), numbers, _name_fields(data))
         constants = {place: number for place, number in variant.constants.items() if data[place].value == number}
         variant.constants = constants
@@ -298,12 +286,6 @@ class Batches:
         names = {place: name for place, name in variant.names.items() if place not in constants}
         fields = {name: _as_array(data[place]) for place, name in names.items()}
         return LiveBatch((variant.number, len(constants)), compute_loss, fields, clip_norm)
-
-    def _validate_arguments(self, playback: Playback) -> None:
-        is_likely_data = cache(self.readouts.is_likely_data)
-        for instruction, line in zip(playback.recipe.instructions, playback.lines, strict=True):
-            for number in filter(is_likely_data, list_floats(instruction.arguments)):
-                raise Fault(PUBLIC_NUMBER.format(instruction.function.name, number), line)
 
     def explain_variety(self, playback: Playback) -> Fault:
         """Return how a pass that needs a program too many differs from the latest other one."""

@@ -20,7 +20,6 @@ from solvent.ml.loops.errors import Edit, Fault, Line, LoopRefused, find_line
 from solvent.ml.loops.functions import AVERAGING, Function, describe, list_tensors
 from solvent.ml.loops.masks import Masks
 from solvent.ml.loops.patches import Original, Watch, delaying_interrupt, watching
-from solvent.ml.loops.readouts import READOUTS, Readouts
 from solvent.ml.loops.tape import Tape
 from solvent.ml.loops.updates import Updates
 from solvent.ml.turns import taking_turn
@@ -53,7 +52,6 @@ class Recording:
         self._modules = set(map(id, self.model.modules()))
         self._weights = {get_storage(parameter) for parameter in self.model.parameters() if parameter.requires_grad}
         self._log = WriteLog()
-        self._readouts = Readouts()
         self._tape = Tape(list_mirrors(self.model), self)
         self._watch = Watch(self)
         self._refusal: LoopRefused | None = None
@@ -117,10 +115,6 @@ class Recording:
 
     def on_function(self, function: Function, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Run one of PyTorch's functions."""
-        if function.original in READOUTS:
-            result = function.original(*args, **kwargs)
-            self._readouts.note(result, is_in_model=bool(self._tape.depth))
-            return result
         if function.name == "backward":
             return self._on_backward(function, args, kwargs)
         if function.name == "grad_fn":  # as for a module's backward hook, whose result no wrapper sees
@@ -252,7 +246,7 @@ class Recording:
                 self._first_buffers = {}
                 self.training.resume()
             self._log.lines.clear()
-            self.updates = Updates(self.training, self._log, self._readouts)
+            self.updates = Updates(self.training, self._log)
         return self.updates
 
     def _finish(self) -> None:

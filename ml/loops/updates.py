@@ -18,7 +18,6 @@ from solvent.ml.loops.edits import HeldGradients, HeldState, WriteLog, as_array
 from solvent.ml.loops.errors import Edit, Fault, find_line
 from solvent.ml.loops.masks import Masks, Streams
 from solvent.ml.loops.passes import Batches, Pass, Playback
-from solvent.ml.loops.readouts import Readouts
 from solvent.ml.loops.reference import LOSS, Reference
 from solvent.ml.loops.tape import Operand, Tape
 from solvent.ml.patching import assigning
@@ -44,7 +43,7 @@ UNFROZEN = (
 class Updates:
     """The updates of one recording, from its first forward pass on. Mutable. Its methods raise `Fault`."""
 
-    def __init__(self, training: LiveTraining, log: WriteLog, readouts: Readouts) -> None:
+    def __init__(self, training: LiveTraining, log: WriteLog) -> None:
         self.training = training
         self.model, self.optimizer = training.setup.model, training.setup.optimizer
         self.held = HeldState(self.model, self.optimizer, log)
@@ -62,7 +61,7 @@ class Updates:
             for path, module in self.model.named_modules()
             for key in module._buffers
         ]
-        self._batches = Batches(readouts, training.setup.include_data)
+        self._batches = Batches()
         self._pending: list[Pass] = []
         self._dropped: Pass | None = None
         """The changes of buffers by passes whose gradients the loop has dropped."""

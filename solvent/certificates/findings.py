@@ -68,6 +68,10 @@ OUTDATED_FORMAT = (
     "configuration, tokenizer or layer, and the folder has the files of an earlier task. Load its weights into the "
     "submitter's model."
 )
+WITHHELD_PROGRAMS = (
+    "The certificate withholds its step programs with the rows, so it does not show that the tensors which the folder "
+    "leaves out were not trained. Pass the publisher's script as --task."
+)
 
 
 @dataclass
@@ -383,7 +387,7 @@ def _list_doubts(certified: Certified, weights: Weights) -> Iterator[Doubt]:
             "tokenizer. Write the folder again on the submitter's machine, or from an archive node.",
         )
     if weights.omitted:
-        yield from (Doubt(CONFIGURATION, reason) for reason in _check_omitted(certified, weights.omitted.keys()))
+        yield from _doubt_omitted(certified, weights)
     if weights.uncertified:
         names = show_some(weights.uncertified)
         yield Doubt(WEIGHTS, f"Uncertified tensors, which the submitter made or converted locally: {names}.")
@@ -392,6 +396,17 @@ def _list_doubts(certified: Certified, weights: Weights) -> Iterator[Doubt]:
             TRAINING,
             "The model was trained on samples that the submitter converted locally. That conversion is not certified.",
         )
+
+
+def review_omitted(findings: Findings, certified: Certified, weights: Weights) -> None:
+    """Judge the tensors that a folder leaves out again, now that ``certified`` has the programs that it withheld."""
+    if Doubt(CONFIGURATION, WITHHELD_PROGRAMS) in findings.doubts and not certified.list_lacking(certified.last):
+        findings.doubts.remove(Doubt(CONFIGURATION, WITHHELD_PROGRAMS))
+        findings.doubts += _doubt_omitted(certified, weights)
+
+
+def _doubt_omitted(certified: Certified, weights: Weights) -> list[Doubt]:
+    return [Doubt(CONFIGURATION, reason) for reason in _check_omitted(certified, weights.omitted.keys())]
 
 
 def _check_omitted(certified: Certified, omitted: Set[str]) -> Iterator[str]:
@@ -404,6 +419,8 @@ def _check_omitted(certified: Certified, omitted: Set[str]) -> Iterator[str]:
         changed.update(output.name for output in program.state if read.get(output.name) != output.value)
     if lost := sorted(omitted & changed):
         yield f"Training changed tensors that the folder leaves out, so a loader has other values: {show_some(lost)}."
+    elif certified.withholds_programs:
+        yield WITHHELD_PROGRAMS
     elif roots - certified.programs.keys():
         yield (
             "The certificate lacks a training program, so it does not show that the tensors which the folder leaves "

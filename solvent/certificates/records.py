@@ -40,7 +40,7 @@ from solvent.runtime.pallets.proofs.storage import PASSED
 from solvent.runtime.pallets.tasks.spec import first_segment, segment_count
 from solvent.runtime.state import Map, State
 from solvent.runtime.vm.check import encodes_deep_program, hash_program
-from solvent.runtime.vm.plan import PackedPlan, StepPlan, compute_plan_root
+from solvent.runtime.vm.plan import PackedPlan, StepPlan, compute_plan_root, unpack_steps
 
 TASK_MAPS: tuple[Map[bytes, Any], ...] = (
     tasks.TASKS,
@@ -200,6 +200,19 @@ class Certified:
         """Whether it has a program that no runtime version before 7 accepts."""
         return any(task.is_deep for task in self.lineage.values())
 
+    @property
+    def withholds_programs(self) -> bool:
+        """Whether it is of one local task, and has only the init program. The step programs may have private data."""
+        return self.is_local and len(self.lineage) == 1 and self.programs.keys() == {self.last.spec.init_program}
+
+    def with_steps(self, stored: bytes) -> Certified:
+        """Return it with those of a bundle's step programs that it withholds. They are recognized by their roots."""
+        if not self.withholds_programs:
+            return self
+        named = self.get_plan(self.last.spec).programs
+        given = {hash_program(data): data for data in unpack_steps(stored).programs}
+        return replace(self, programs={root: given[root] for root in named if root in given} | dict(self.programs))
+
     def get_plan(self, spec: tasks.TaskSpec) -> StepPlan:
         """Return a task's training programs and their order. A missing plan counts as one missing program."""
         return self.plans.get(spec.program) or StepPlan((spec.program,), b"\0")
@@ -236,9 +249,9 @@ class Certified:
 
     def list_lacking(self, settled: SettledTask) -> list[str]:
         """Return the names of the parts of a full certificate that are missing for a task."""
-        if settled.is_local:
-            return []
         has_programs = all(root in self.programs for root in self.list_programs(settled.spec))
+        if settled.is_local:
+            return [] if has_programs else ["programs"]
         records = {
             "record": settled.record,
             "stakes": settled.stake,
@@ -264,8 +277,10 @@ def verify_evidence(evidence: AnyEvidence) -> Certified:
     require(len(evidence.programs) <= most_entries, "the certificate has more programs than its tasks name")
     programs = {hash_program(data): data for data in evidence.programs if not encodes_plan(data)}
     require(programs.keys() <= named, "a program in the certificate is not one that its tasks name")
-    require(chain or programs.keys() == named, "the certificate lacks a program that its tasks name")
-    return _mark_deep(replace(certified, programs=programs))
+    certified = replace(certified, programs=programs)
+    is_whole = programs.keys() == named or certified.withholds_programs
+    require(chain or is_whole, "the certificate lacks a program that its tasks name")
+    return _mark_deep(certified)
 
 
 def _read_plans(lineage: Mapping[bytes, SettledTask], entries: Iterable[bytes]) -> dict[bytes, StepPlan]:

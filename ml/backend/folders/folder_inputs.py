@@ -116,6 +116,10 @@ class _Update:
 
     def _add_scalars(self, spec: TaskSpec, bundles: list[Bundle]) -> None:
         path = input_files.name_scalars(spec)
+        if self.certified.withholds_programs and spec == self.certified.last.spec:
+            if (self.folder / path).is_file():
+                self._withdraw(path, is_kept=True)
+            return
         with self._noting_damage(path):
             if input_files.read_scalars(self.folder, spec) is not None:
                 return

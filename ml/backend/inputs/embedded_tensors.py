@@ -51,10 +51,23 @@ def upload_embedded(bundle: Bundle, only: Collection[str] | None = None) -> Bund
     wide = bundle.with_halves({})  # a program keeps what it wrote of a weight in half precision
     init = check_bytes(wide.record.init)
     names = {tensor.state for tensor in wide.record.model_tensors} - wide.scalar_bounds.keys()  # those are random
-    embedded = read_embedded(init, names if only is None else names.intersection(only))
+    return _upload(bundle, read_embedded(init, names if only is None else names.intersection(only)))
+
+
+def upload_numbers(bundle: Bundle) -> Bundle:
+    """Do as `upload_embedded` for the whole first state, and also for a constant or a range other than of 0 and 1."""
+    init = check_bytes(bundle.with_halves({}).record.init)
+    names = {name for name, _, _ in init.state}
+    written = _compute_tensors(init, names - find_taken(init) - set(find_drawn(init)))
+    numbers = {name: array for name, array in written.items() if ((array != 0) & (array != 1)).any()}
+    return _upload(bundle, numbers | read_embedded(init, names))
+
+
+def _upload(bundle: Bundle, embedded: Tensors) -> Bundle:
     if not embedded:
         return bundle
-
+    wide = bundle.with_halves({})
+    init = check_bytes(wide.record.init)
     layout = {**wide.start_layout, **layout_of(embedded)}
     uploading = with_format(codec.encode(inherit(init, layout, layout.keys())), read_format(wide.record.init))
     moved = with_init(wide, uploading).with_halves(bundle.halves)
@@ -94,12 +107,17 @@ def read_embedded(init: CheckedProgram, names: set[str]) -> Tensors:
         for name, value, kind in init.state
         if name in written and (value in listed or element_count(kind.shape) < 3)
     }
-    if not chosen:
-        return {}
-    state = tuple(entry for entry in init.program.state if entry.name in chosen)
-    writer = check_bytes(codec.encode(inherit(replace(init, program=codec.replace(init.program, state=state)), {}, ())))
-    tensors = Executor(writer).run_step({}, standalone_job(writer), 0, {}, []).state
+    tensors = _compute_tensors(init, chosen)
     return {name: array for name, array in tensors.items() if array.any() and (array != 1).any()}
+
+
+def _compute_tensors(init: CheckedProgram, names: set[str]) -> Tensors:
+    """Run the part of an init program that writes these tensors. It must neither read nor draw them."""
+    if not names:
+        return {}
+    state = tuple(entry for entry in init.program.state if entry.name in names)
+    writer = check_bytes(codec.encode(inherit(replace(init, program=codec.replace(init.program, state=state)), {}, ())))
+    return Executor(writer).run_step({}, standalone_job(writer), 0, {}, []).state
 
 
 def require_no_constants(bundle: Bundle) -> None:

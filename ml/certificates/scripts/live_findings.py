@@ -12,6 +12,7 @@ from __future__ import annotations
 from solvent.certificates import Verified
 from solvent.certificates.claims import COMPUTATION, TOKENS, TRAINING, Standing
 from solvent.certificates.evidence import count
+from solvent.certificates.findings import review_omitted
 from solvent.certificates.objections import OTHER_TRAINING
 from solvent.ml.certificates.differences import (
     SCRIPT,
@@ -92,6 +93,7 @@ def record_ending(verified: Verified, run: ReaderRun, comparison: Comparison, ex
     assert run.ending is not None
     findings = verified.findings
     parts = run.stored.parts
+    review_omitted(findings, verified.certified.with_steps(comparison.bundle.record.train), verified.weights)
     record_training(verified, comparison, parts, excuses, giver)
     is_whole = sum(map(len, list_steps(parts))) == list_steps(parts)[-1].stop == run.stored.steps
     is_exact = all(part.spec.mode == EXACT for part in parts)

@@ -51,7 +51,7 @@ def unpack_folder(source: Path, folder: Path) -> Bundle:
     samples = input_files.read_samples(source, task.spec)
     scalars = verified.scalars or input_files.read_scalars(source, task.spec)
     leaves = input_files.read_start_leaves(source, task.spec)
-    if samples is None or scalars is None or leaves is None:
+    if samples is None or scalars is None or leaves is None or verified.certified.withholds_programs:
         raise InvalidRequest(f"{source} lacks the inputs of its training. Certify it with include_data=True")
 
     repository = read_replay_base(source)
@@ -83,8 +83,6 @@ def _validate_whole(verified: Verified) -> None:
         fault = f"it was trained in {len(certified.lineage):,} tasks"
     elif spec.steps != spec.scalar_rows:
         fault = f"its training stopped after {spec.steps:,} of {spec.scalar_rows:,} steps"
-    elif certified.list_lacking(certified.last):
-        fault = "its certificate lacks the programs"
     else:
         return
     raise InvalidRequest(f"cannot submit {verified.folder}: {fault}. It must have one whole local training")

@@ -249,7 +249,7 @@ def _gather_covered(
         with stage("downloading the tokenizer"):
             companions |= download_companions(client, model_format)
     files |= companions
-    if not certified.last.is_private:
+    if not certified.last.is_private and not certified.withholds_programs:
         tables = [bundle.folder / SCALARS_FILE, folder / SCALARS_FILE] if bundle else [folder / SCALARS_FILE]
         spec = certified.last.spec
         size = struct.calcsize("f") * spec.scalar_rows * len(spec.scalar_names)

@@ -254,6 +254,19 @@ def test_a_folder_without_data_is_confirmed_only_by_equal_bits() -> None:
     assert_confirms(text)
     assert_confirms(text, "--replay", "all")
     assert "a hash does not show by how much" in explain(text.replace("# BEFORE", "x *= 1 + 3e-7"))
+    assert "other learning rates" in explain(text.replace("lr=0.01", "lr=0.02"))
+    assert "compiles to another" in explain(text.replace("nn.Tanh()", "nn.Sigmoid()"))
+
+
+@pytest.mark.thorough
+def test_the_script_gives_the_programs_that_a_folder_without_data_withholds() -> None:
+    """Only those show that a buffer which the folder leaves out was not changed."""
+    unsaved = "BATCH = 8\nmodel.register_buffer('table', torch.arange(3.0), persistent=False)"
+    text = PLAIN.replace('"include_data": True', '"include_data": False').replace("# BEFORE", unsaved)
+    run(text)
+    assert "withholds its step programs" in " ".join(read_verdict(FOLDER)["unconfirmed"])
+    assert_confirms(text)
+    assert_confirms(text, "--replay", "all")
 
 
 @pytest.mark.thorough
