@@ -20,7 +20,7 @@ from solvent.runtime.releases import DIGESTS
 
 SECTIONS = {
     "Training": (
-        *("exact", "finetune", "large", "int8", "evaluation", "padding", "operators"),
+        *("calls", "exact", "finetune", "large", "int8", "evaluation", "padding", "operators"),
         *("workloads", "spread", "privacy", "record", "rollouts"),
     ),
     "Kernels": ("functions", "cross", "exhaustive", "sanitize", "gpu"),
@@ -175,20 +175,29 @@ def large(quick: bool, as_json: bool, **options: Any) -> None:
     type=click.IntRange(2),
     help="Train this many steps, the encoder in each epoch; repeatable. Default: 100 and 10, and 30 for the encoder.",
 )
-@click.option(
-    "--only",
-    type=click.Choice(["lora", "local", "encoder"]),
-    help="Run only this job; local is lora without the chain. Default: lora and encoder.",
-)
+@click.option("--only", type=click.Choice(["lora", "encoder"]), help="Run only this job. Default: both.")
+@click.option("--model", metavar="NAME", help="Train this language model with LoRA. Default: SmolLM2-135M-Instruct.")
 @option_with_default("--tokens", 16, click.IntRange(4, 128), "The median length of the encoder's texts.")
 @click.option("--load-best", "loads_best", is_flag=True, help="Train the encoder with load_best_model_at_end.")
 def finetune(quick: bool, as_json: bool, **options: Any) -> None:
-    """Fine-tune with a Trainer: wall time, and each role's CPU time and disk writes, compared with PyTorch.
+    """Fine-tune with a Trainer on a chain: wall time, and each role's CPU time and disk writes, against PyTorch.
 
     The jobs are LoRA on SmolLM2-135M-Instruct, and all weights of the encoder all-MiniLM-L6-v2. It needs the
     huggingface extra, downloads 360 MB for itself and 270 MB for each worker, and takes about an hour.
     """
-    measure("training.finetune", quick, as_json, is_long=True, **options)
+    given = {name: value for name, value in options.items() if value is not None}
+    measure("training.finetune", quick, as_json, is_long=True, **given)
+
+
+@command.command()
+@bench_options
+@click.option("--only", default="", metavar="WORD", help="Run only calls whose name contains WORD, such as SFT or CNN.")
+def calls(quick: bool, as_json: bool, only: str) -> None:
+    """Time whole local calls against PyTorch: CPU time, peak memory, and the time until the first update.
+
+    It needs the huggingface extra, downloads 620 MB, and takes about 20 minutes on one core.
+    """
+    measure("training.calls", quick, as_json, is_long=True, only=only)
 
 
 @command.command()

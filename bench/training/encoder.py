@@ -102,7 +102,7 @@ def run(job: str, settings: str, folder: str) -> dict[str, Any]:
         with profiling() as profile:
             import solvent
 
-            solvent.train(trainer, budget=100_000, request=solvent.Request(assurance="sampled"))
+            solvent.train(trainer, budget=100_000)
     losses = [entry["loss"] for entry in trainer.state.log_history if "loss" in entry]
     return {"last_loss": float(losses[-1]), "training_cpu_seconds": time.process_time() - began, "profile": profile}
 

@@ -27,8 +27,7 @@ import torch
 from solvent.bench.process_usage import list_children, seconds_of
 from solvent.bench.report import Progress, Report, Table
 from solvent.bench.training import generation
-from solvent.bench.training.finetune import ONE_THREAD
-from solvent.bench.training.roles import SUBMITTER, Case, require_libraries
+from solvent.bench.training.roles import ONE_THREAD, SUBMITTER, Case, require_libraries
 from solvent.cli.node.workers import WORKERS
 from solvent.ml.api.evaluate import evaluate
 

@@ -1,7 +1,7 @@
 """``solvent bench finetune``: what each role uses when a ``Trainer`` script runs on a development chain.
 
-A script runs with ``trainer.train()``, and then with ``solvent.train(trainer)``. The LoRA script also runs with
-``local=True``. All times include its imports and the loading of the model, which is downloaded beforehand.
+A script runs with ``trainer.train()``, and then with ``solvent.train(trainer)`` and the default audit. All times
+include its imports and the loading of the model, which is downloaded beforehand.
 
 The workers start with empty caches. For LoRA (`solvent.bench.training.smollm`) they fetch the base model from the hub.
 The encoder's script (`solvent.bench.training.encoder`) is offline and uploads it, so that the hub's speed is no part of
@@ -22,8 +22,10 @@ from typing import Any
 
 from solvent.bench.report import Progress, Report, Table
 from solvent.bench.training import encoder, submitter_profile
-from solvent.bench.training.roles import PYTORCH, SUBMITTER, Case, Usage, require_libraries
+from solvent.bench.training.roles import ONE_THREAD, PYTORCH, SUBMITTER, Case, Usage, require_libraries
 from solvent.cli.url_options import ALLOWED_VARIABLE
+from solvent.client import Client
+from solvent.runtime.pallets.system import is_draft
 
 MODEL, LENGTHS = "HuggingFaceTB/SmolLM2-135M-Instruct", (100, 10)
 BATCH_SIZE, TOKENS = 8, 128
@@ -31,19 +33,16 @@ SCRIPT = (sys.executable, "-m", "solvent.bench.training.smollm")
 ENCODER_SCRIPT = (sys.executable, "-m", "solvent.bench.training.encoder")
 LORA = "lora"
 ENCODER = "encoder"
-LOCAL = "local"
 QUICK_STEPS = 2
 ALL = "all roles"
-WALL_SECONDS = {PYTORCH: "pytorch_wall_seconds", LOCAL: "local_wall_seconds", ALL: "wall_seconds"}
+WALL_SECONDS = {PYTORCH: "pytorch_wall_seconds", ALL: "wall_seconds"}
 """Row -> the key of its wall time in a case."""
-ONE_THREAD = {"OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
-"""Threads that spin while they wait would add to PyTorch's CPU time."""
 MIN_WRITTEN = 10**7
 """A script that saves no checkpoint writes fewer bytes, and a ratio to those would mean nothing."""
 NO_WRITES = "No writes were counted. If the temporary folder is in memory, set TMPDIR to a folder on a disk."
 
 Command = Callable[[str], Sequence[str]]
-"""Returns the command line of a script's job: ``download``, ``pytorch``, ``local`` or ``solvent``."""
+"""Returns the command line of a script's job: ``download``, ``pytorch`` or ``solvent``."""
 
 
 def run(
@@ -62,8 +61,8 @@ def run(
     measurements: list[Callable[[Case], dict[str, Any]]] = []
     if only != ENCODER:
         for steps in lengths or LENGTHS:
-            measurements.append(partial(measure, model=model, steps=steps, has_chain=only != LOCAL))
-    if only not in (LORA, LOCAL):
+            measurements.append(partial(measure, model=model, steps=steps))
+    if only != LORA:
         for steps in lengths or (encoder.STEPS,):
             settings = encoder.Settings(steps=steps, tokens=tokens, loads_best=loads_best)
             measurements.append(partial(measure_encoder, settings=settings))
@@ -74,25 +73,22 @@ def run(
             cases.append(measurement(Case(Path(folder), progress, **ONE_THREAD)))
         progress(_summarise(cases[-1]))
     has_writes = all(any(usage["written_bytes"] for usage in case["roles"].values()) for case in cases)
-    tabulators = (_tabulate,) if only == LOCAL else (_tabulate, _tabulate_profile)
-    tables = tuple(tabulate(case) for case in cases for tabulate in tabulators)
+    tables = tuple(tabulate(case) for case in cases for tabulate in (_tabulate, _tabulate_profile))
     return Report("finetune", {"cases": cases}, tables, () if has_writes else (NO_WRITES,))
 
 
-def measure(case: Case, model: str, steps: int, has_chain: bool = True) -> dict[str, Any]:
-    """Run the LoRA script with PyTorch, locally with Solvent, and on a development chain."""
+def measure(case: Case, model: str, steps: int) -> dict[str, Any]:
+    """Run the LoRA script with PyTorch, and on a development chain."""
 
     def command(job: str) -> Sequence[str]:
         return (*SCRIPT, job, model, str(steps), str(BATCH_SIZE), str(TOKENS), str(case.folder))
 
-    title = f"LoRA, {steps} steps of {BATCH_SIZE} x {TOKENS} tokens"
+    title = f"LoRA on {model}, {steps} steps of {BATCH_SIZE} x {TOKENS} tokens"
     case.progress(title)
     downloaded, _ = _run_script(case, "download", command("download"))
     case.environment[ALLOWED_VARIABLE] = downloaded["prefix"]  # which may be a mirror at a private address
     result = {"job": LORA, "title": title, "model": model, "steps": steps} | _train_with_pytorch(case, command)
-    result |= _train_locally(case, command)
-    if has_chain:
-        result |= _train_on_chain(case, command)
+    result |= _train_on_chain(case, command)
     return result | {"roles": _list_roles(case)}
 
 
@@ -133,18 +129,12 @@ def _train_with_pytorch(case: Case, command: Command) -> dict[str, Any]:
     }
 
 
-def _train_locally(case: Case, command: Command) -> dict[str, Any]:
-    # In a shared home, the submitter would find this job's comparison with PyTorch, and skip its own.
-    own_home = ("env", f"XDG_DATA_HOME={case.folder / LOCAL}")
-    output, seconds = _run_script(case, LOCAL, (*own_home, *command(LOCAL)))
-    return {"local_wall_seconds": seconds, "local_last_loss": output["last_loss"]}
-
-
 def _train_on_chain(case: Case, command: Command) -> dict[str, Any]:
     case.environment["SOLVENT_URL"] = case.url
     with case.developing("--threads", "1"):
         output, seconds = _run_script(case, SUBMITTER, command("solvent"))
-    return {
+        audit = _read_audit(case.url)
+    return audit | {
         "submitter_profile": submitter_profile.add_script(output["profile"], case.usage[SUBMITTER].cpu_seconds),
         "wall_seconds": seconds,
         "last_loss": output["last_loss"],
@@ -152,12 +142,24 @@ def _train_on_chain(case: Case, command: Command) -> dict[str, Any]:
     }
 
 
+def _read_audit(url: str) -> dict[str, Any]:
+    """Return the chain's runtime, on which the default audit depends, and how many segments verifiers replayed."""
+    with Client(url) as client:
+        version = client.call("system_rules")["version"]
+        proofs = [client.call("tasks_get", task["task"])["proof"] for task in client.call("tasks_list")["items"]]
+    replayed = [{segment for audit in proof["audits"] for segment in audit["segments"]} for proof in proofs]
+    return {
+        "runtime": "the draft runtime" if is_draft(version) else f"runtime version {version}",
+        "segments": sum(len(proof["segments"]) for proof in proofs),
+        "replayed_segments": sum(map(len, replayed)),
+    }
+
+
 def _list_roles(case: Case) -> dict[str, dict[str, Any]]:
     """Return what each role used, and the sum of the chain's roles."""
     roles = {role: usage._asdict() for role, usage in case.usage.items()}
-    if network := [usage for role, usage in roles.items() if role not in (PYTORCH, LOCAL)]:
-        roles[ALL] = {name: sum(usage[name] for usage in network) for name in Usage._fields}
-    return roles
+    network = [usage for role, usage in roles.items() if role != PYTORCH]
+    return roles | {ALL: {name: sum(usage[name] for usage in network) for name in Usage._fields}}
 
 
 def _summarise(case: dict[str, Any]) -> str:
@@ -183,13 +185,11 @@ def _tabulate(case: dict[str, Any]) -> Table:
 
 
 def _describe(case: dict[str, Any]) -> str:
-    title = f"{case['title']}: a last loss of {case['pytorch_last_loss']:.4f} in PyTorch"
-    if LOCAL in case["roles"]:
-        title += f", {case['local_last_loss']:.4f} locally"
-    if ALL in case["roles"]:
-        title += f", {case['last_loss']:.4f} on the chain"
-        title += f". {case['base_downloads']} workers fetched the base model from the hub"
-    return title
+    return (
+        f"{case['title']}: a last loss of {case['pytorch_last_loss']:.4f} in PyTorch, {case['last_loss']:.4f} on the "
+        f"chain. On {case['runtime']}, verifiers replayed {case['replayed_segments']} of {case['segments']} segments. "
+        f"{case['base_downloads']} workers fetched the base model from the hub"
+    )
 
 
 def _tabulate_profile(case: dict[str, Any]) -> Table:

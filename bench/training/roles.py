@@ -26,6 +26,8 @@ PYTORCH, SUBMITTER = "PyTorch", "submitter"
 LOGGERS = (NODE, *WORKERS)
 START_SECONDS = 120.0
 """The seconds in which the node, and then the workers, must start."""
+ONE_THREAD = {"OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
+"""Threads that spin while they wait would add to PyTorch's CPU time."""
 BLOCK_BYTES = 512
 """The unit in which the system counts the writes of a process that has exited."""
 

@@ -1,7 +1,7 @@
 """The user's script of `finetune`: LoRA on a hub's language model with a ``Trainer``.
 
 ``python -m solvent.bench.training.smollm JOB MODEL STEPS BATCH_SIZE TOKENS FOLDER``, where JOB is ``download``,
-``pytorch``, ``local`` or ``solvent``. Its last line is JSON.
+``pytorch`` or ``solvent``. Its last line is JSON.
 """
 
 from __future__ import annotations
@@ -61,15 +61,7 @@ def train_with_solvent(trainer: Any) -> None:
     from solvent.ml.submitter.tasks.task_files import Hosting
 
     reach = Reach(allowed=tuple(os.environ.get("SOLVENT_ALLOW_URLS", "").split()))
-    solvent.train(trainer, budget=100_000, request=Request(assurance="sampled", hosting=Hosting(reach=reach)))
-
-
-def train_locally(trainer: Any) -> None:
-    """Train without a chain, on one core as the other jobs do."""
-    import solvent
-
-    os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
-    solvent.train(trainer, local=True)
+    solvent.train(trainer, budget=100_000, request=Request(hosting=Hosting(reach=reach)))
 
 
 def run(job: str, name: str, steps: str, batch_size: str, tokens: str, folder: str) -> dict[str, Any]:
@@ -81,8 +73,6 @@ def run(job: str, name: str, steps: str, batch_size: str, tokens: str, folder: s
     profile: dict[str, float] = {}
     if job == "pytorch":
         trainer.train()
-    elif job == "local":
-        train_locally(trainer)
     else:
         with profiling() as profile:
             train_with_solvent(trainer)
