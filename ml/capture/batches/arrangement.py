@@ -9,6 +9,8 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import accumulate
 
 import numpy as np
 import torch
@@ -179,24 +181,53 @@ def store(recording: Recording, updates: Sequence[Sequence[Step]]) -> Arrangemen
     sample = as_samples(makers[0]())
     count = len(steps) * size
     order = epoch_order(DataSource(RECORDED_ORDER, count, (), RECORDED_ORDER, size), 0)
-    samples_of_step = order.reshape(-1, size)
-    stored_shapes = {name: (count, *array.shape[1:]) for name, array in sample.fields.items()}
-    of_rows = {name: shape for name, shape in stored_shapes.items() if not is_whole and name not in scalars}
+    not_rows = largest.keys() if is_whole else scalars
+    data = _gather(recording, updates, order.reshape(-1, size), sample, not_rows, lambda one: as_samples(one).fields)
+    length_count = len({tuple(layout[name][1:] for name in largest) for layout in layouts})
+    return Arrangement(recording, steps, data, size, order, shapes, shape_of_step, length_count, scalars, is_whole)
+
+
+def drop_filling(arranged: Arrangement) -> Dataset:
+    """Return the samples of an unpacked arrangement without the rows that fill short batches.
+
+    Shards draw from these. They would train on each copy at full weight.
+    """
+    recording = arranged.recording
+    *starts, total = accumulate(count_rows(batch.fields) for batch in recording.batches)
+    if arranged.is_whole or total == len(arranged.data):
+        return arranged.data
+    updates = [
+        [(batch.weight, partial(arranged.as_samples, batch.fields)) for batch in update.batches]
+        for update in recording.updates
+    ]
+    return _gather(recording, updates, np.split(np.arange(total), starts), arranged.data, arranged.scalars, dict)
+
+
+def _gather(
+    recording: Recording,
+    updates: Sequence[Sequence[Step]],
+    samples_of_step: Sequence[Array] | Array,
+    like: Dataset,
+    not_rows: Collection[str],
+    as_rows: Callable[[Fields], Fields],
+) -> Dataset:
+    """Return the rows of all steps' batches as samples, with the fields of ``like``.
+
+    Large fields stay in the recording, except for ``not_rows``, whose samples are no rows of a recorded batch.
+    """
+    count = sum(map(len, samples_of_step))
+    shapes = {name: (count, *array.shape[1:]) for name, array in like.fields.items()}
+    of_rows = {name: shape for name, shape in shapes.items() if name not in not_rows}
     shared = _share_rows(recording, updates, of_rows, samples_of_step)
-    copied = {
-        name: allocate_array(shape, sample.fields[name].dtype)
-        for name, shape in stored_shapes.items()
-        if name not in shared
-    }
-    with stage("storing the batches", len(steps), "batches") as advance:
+    copied = {name: allocate_array(shapes[name], like.fields[name].dtype) for name in shapes if name not in shared}
+    makers = [make for update in updates for _, make in update]
+    with stage("storing the batches", len(makers), "batches") as advance:
         for step, fields in enumerate(_make_batches(makers, [*recording.values.values(), *copied.values()])):
-            rows = as_samples(fields).fields
+            rows = as_rows(fields)
             for name, array in copied.items():
                 array[samples_of_step[step]] = rows[name]
             advance(step + 1)
-    data = Dataset({name: (shared | copied)[name] for name in stored_shapes}, sample.types)
-    length_count = len({tuple(layout[name][1:] for name in largest) for layout in layouts})
-    return Arrangement(recording, steps, data, size, order, shapes, shape_of_step, length_count, scalars, is_whole)
+    return Dataset({name: (shared | copied)[name] for name in shapes}, like.types)
 
 
 def _make_batches(makers: Iterable[Callable[[], Fields]], mapped: Collection[Array]) -> Iterator[Fields]:
@@ -213,7 +244,10 @@ def _make_batches(makers: Iterable[Callable[[], Fields]], mapped: Collection[Arr
 
 
 def _share_rows(
-    recording: Recording, updates: Sequence[Sequence[Step]], shapes: Mapping[str, Shape], samples_of_step: Array
+    recording: Recording,
+    updates: Sequence[Sequence[Step]],
+    shapes: Mapping[str, Shape],
+    samples_of_step: Iterable[Array],
 ) -> dict[str, Array]:
     """Return the large fields, of these stored ``shapes``, that can read all their rows from the recording."""
     finders = {

@@ -38,7 +38,6 @@ from solvent.ml.progress import stage
 from solvent.ml.samples.recording import Recording
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.datasets.errors import DataMalformed
-from solvent.ml.training.large_arrays import allocate_array
 from solvent.ml.training.program_limit import ProgramLimit, TooManyShapes, get_program_limit
 
 NOTABLE = 0.25
@@ -268,25 +267,6 @@ def _list_alternatives(numbers: Sequence[int]) -> str:
 def describe_shards(arranged: Arrangement) -> str:
     """Return the note for shards, which draw from an unpacked arrangement's rows without its order and weights."""
     return f"{SHARDS_SHUFFLE} {arranged.padding_note}".rstrip()
-
-
-def drop_filling(arranged: Arrangement) -> Dataset:
-    """Return the samples of an unpacked arrangement without the rows that fill short batches.
-
-    Shards draw from these. They would train on each copy at full weight.
-    """
-    batches = [batch.fields for batch in arranged.recording.batches]
-    total = sum(map(count_rows, batches))
-    if arranged.is_whole or total == len(arranged.data):
-        return arranged.data
-    rows = {name: allocate_array((total, *x.shape[1:]), x.dtype) for name, x in arranged.data.fields.items()}
-    start = 0
-    for fields in batches:
-        end = start + count_rows(fields)
-        for name, array in arranged.as_samples(fields).items():
-            rows[name][start:end] = array
-        start = end
-    return replace(arranged.data, fields=rows)
 
 
 def measure_tokens(fields: Fields, shapes: Mapping[str, Shape]) -> tuple[int, int]:

@@ -10,8 +10,8 @@ from typing import Any
 
 import torch
 
-from solvent.ml.capture.batches.arrangement import BatchObjective
-from solvent.ml.capture.batches.fixed_shape import describe_batches, describe_shards, drop_filling
+from solvent.ml.capture.batches.arrangement import BatchObjective, drop_filling
+from solvent.ml.capture.batches.fixed_shape import describe_batches, describe_shards
 from solvent.ml.capture.config import CustomStep, Supervised, TrainingConfig
 from solvent.ml.capture.host.source_lines import describe_error
 from solvent.ml.capture.host.threads import using_idle_cores

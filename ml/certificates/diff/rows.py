@@ -13,6 +13,7 @@ from solvent.ml.certificates.diff.arrays import PIECE_VALUES, mark_differing, me
 from solvent.ml.certificates.diff.report import Report, name_lacking, show_both
 from solvent.ml.certificates.diff.samples import Sample, list_order
 from solvent.ml.certificates.diff.trainings import Training
+from solvent.ml.training.datasets.repeated_rows import RepeatedRows
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime.vm.job import DataSource, Field
 
@@ -121,19 +122,29 @@ def _compare_values(report: Report, a: Training, b: Training) -> None:
             _compare_field(report, field.name, (a.rows[field.name], b.rows[field.name]), orders)
 
 
+def _locate_rows(column: np.ndarray | RepeatedRows, order: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+    """Return a field's stored rows, and which of them each sample in ``order`` is."""
+    if isinstance(column, RepeatedRows):
+        return column.rows, column.index[order].astype(np.int64)
+    return column, order
+
+
 def _compare_field(
     report: Report, name: str, arrays: tuple[np.ndarray, np.ndarray], orders: tuple[np.ndarray, np.ndarray]
 ) -> None:
     row_values = math.prod(arrays[0].shape[1:])
     piece_rows = max(PIECE_VALUES // max(row_values, 1), 1)
+    (rows_a, stored_a), (rows_b, stored_b) = map(_locate_rows, arrays, orders)
+    # Each pair of stored rows is compared once, however many epochs repeat it.
+    _, firsts, pair_of_row = np.unique(stored_a * len(rows_b) + stored_b, return_index=True, return_inverse=True)
 
     def split() -> Iterator[tuple[np.ndarray, np.ndarray]]:
-        for start in range(0, len(orders[0]), piece_rows):
-            piece = slice(start, start + piece_rows)
-            yield arrays[0][orders[0][piece]], arrays[1][orders[1][piece]]
+        for start in range(0, len(firsts), piece_rows):
+            piece = firsts[start : start + piece_rows]
+            yield rows_a[stored_a[piece]], rows_b[stored_b[piece]]
 
     marks = [mark_differing(a, b).reshape(len(a), row_values).any(1) for a, b in split()]
-    differing = np.flatnonzero(np.concatenate(marks) if marks else [])
+    differing = np.flatnonzero(np.concatenate(marks)[pair_of_row] if marks else [])
     if not len(differing):
         return
     first = int(differing[0])

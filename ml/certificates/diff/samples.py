@@ -10,6 +10,7 @@ from typing import NamedTuple
 import numpy as np
 
 from solvent.ml.certificates.program_costs import OF_THE_BATCH
+from solvent.ml.training.datasets.repeated_rows import RepeatedRows
 from solvent.ml.training.job import epoch_order
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import RECORDED_ORDER
@@ -34,8 +35,9 @@ def list_order(data: DataSource) -> np.ndarray:
 
 def is_packed(data: DataSource) -> bool:
     """Return whether each batch is one row with several sequences."""
-    names = {field.name for field in data.fields}
-    return data.order_seed == RECORDED_ORDER and data.batch_size == 1 and {TOKENS, LABELS, POSITIONS} <= names
+    if data.order_seed != RECORDED_ORDER or data.batch_size != 1:
+        return False
+    return {TOKENS, LABELS, POSITIONS} <= {field.name for field in data.fields}
 
 
 def list_samples(data: DataSource, rows: Tensors, read_rows: Sequence[int]) -> list[Sample]:
@@ -45,17 +47,32 @@ def list_samples(data: DataSource, rows: Tensors, read_rows: Sequence[int]) -> l
     """
     is_recorded = data.order_seed == RECORDED_ORDER
     names = sorted(name for name in rows if not is_recorded or name != OF_THE_BATCH)
+    columns = {name: rows[name] for name in names}
+    indices = [column.index for column in columns.values() if isinstance(column, RepeatedRows)]
+    plain = [column for column in columns.values() if not isinstance(column, RepeatedRows)]
+    known: dict[tuple[int | bytes, ...], list[bytes]] = {}
     samples = []
-    for number, index in enumerate(list_order(data)):
+    for number, index in enumerate(list_order(data).tolist()):
         step, place = divmod(number, data.batch_size)
         if is_recorded and place >= read_rows[step % len(read_rows)]:
             continue
-        row = {name: rows[name][index] for name in names}
-        if is_recorded and LABELS in row and (row[LABELS] == IGNORED).all():
-            continue
-        pieces = _split_packed(row) if is_packed(data) else [list(row.values())]
-        samples += [Sample(_digest(arrays), number) for arrays in pieces]
+        if indices:  # a row that is stored once is hashed once, however many epochs repeat it
+            key = (*(stored.item(index) for stored in indices), _digest([column[index] for column in plain]))
+            if key not in known:
+                known[key] = _list_digests(data, columns, index)
+            digests = known[key]
+        else:
+            digests = _list_digests(data, columns, index)
+        samples += [Sample(digest, number) for digest in digests]
     return samples
+
+
+def _list_digests(data: DataSource, columns: Tensors, index: int) -> list[bytes]:
+    """Return the digest of each sample in a row."""
+    row = {name: column[index] for name, column in columns.items()}
+    if data.order_seed == RECORDED_ORDER and LABELS in row and (row[LABELS] == IGNORED).all():
+        return []
+    return [_digest(arrays) for arrays in (_split_packed(row) if is_packed(data) else [list(row.values())])]
 
 
 def _split_packed(row: Tensors) -> Iterator[list[np.ndarray]]:

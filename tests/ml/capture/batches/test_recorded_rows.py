@@ -103,3 +103,16 @@ def test_neither_a_recording_nor_its_copy_stays_in_memory(monkeypatch):
     assert count_resident_bytes(recording.values["pixels"]) == 0
     assert count_resident_bytes(arranged.data.fields["pixels"]) == 0
     np.testing.assert_array_equal(arranged.batch(6)["pixels"], recording.batches[6].fields["pixels"])
+
+
+@pytest.mark.parametrize("arranging", [arrange_filled, arrange_unchecked])
+def test_shards_read_a_large_field_with_short_batches_from_its_recording(arranging, monkeypatch):
+    recording = record_images([4, 3, 4, 3])
+    copied = arrangement.drop_filling(arranging(recording))
+    monkeypatch.setattr(arrangement, "LARGE", 1)
+    shared = arrangement.drop_filling(arranging(recording))
+
+    assert np.shares_memory(shared.fields["pixels"].rows, recording.values["pixels"])
+    for name, values in recording.values.items():
+        np.testing.assert_array_equal(np.asarray(shared.fields[name]).reshape(-1), values)
+    assert (shared.root, shared.types) == (copied.root, copied.types)
