@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.client import Client
 from solvent.errors import NodeUnreachable
@@ -28,6 +29,17 @@ if TYPE_CHECKING:
 
 UNPAID = "Nothing was paid"
 """What a call on a network says when it refuses its folder."""
+
+
+class Destination(NamedTuple):
+    """The arguments of `solvent.train` that say who certifies the model, and where. ``budget`` is in nano-SOLV."""
+
+    local: bool | str
+    certify: str | os.PathLike[str] | None
+    include_data: bool
+    account: Submitter | str | None
+    budget: int | None
+    name: str | None
 
 
 @contextmanager

@@ -2,28 +2,22 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Collection
-from typing import Any, NamedTuple
+from typing import Any
 
 from solvent.connection.interception import TrainArguments, get_stand_in
-from solvent.ml.api.backends import UNPAID, pruning_afterwards, read_device, recording_for_network, validate_local
+from solvent.ml.api.backends import (
+    UNPAID,
+    Destination,
+    pruning_afterwards,
+    read_device,
+    recording_for_network,
+    validate_local,
+)
 from solvent.ml.backend.folders.certified_folder import CertifiedFolder
 from solvent.ml.errors import InvalidRequest
-from solvent.ml.submitter.account import Submitter
 from solvent.ml.training.differences import Kind
 from solvent.ml.training.program_limit import ProgramLimit, limiting_programs
-
-
-class Destination(NamedTuple):
-    """The arguments of `solvent.train` that say who certifies the model, and where. ``budget`` is in nano-SOLV."""
-
-    local: bool | str
-    certify: str | os.PathLike[str] | None
-    include_data: bool
-    account: Submitter | str | None
-    budget: int | None
-    name: str | None
 
 
 def train_online_trainer(

@@ -11,7 +11,7 @@ from functools import wraps
 from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 
 from solvent.connection.interception import TrainArguments, get_stand_in
-from solvent.ml.api.backends import UNPAID, read_device, training_locally, training_on_network
+from solvent.ml.api.backends import UNPAID, Destination, read_device, training_locally, training_on_network
 from solvent.ml.api.decorators import NOT_REFUSALS, Arguments, Result, never_silent, without_traceback
 from solvent.ml.backend.acceptance import read_accept
 from solvent.ml.submitter.account import Submitter
@@ -19,11 +19,13 @@ from solvent.ml.submitter.engine.publication import with_consent
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.torch_version import warn_if_torch_is_untested
+from solvent.ml.training.differences import Kind
 
 if TYPE_CHECKING:
     import torch
 
     from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
+    from solvent.ml.train.plain_adapter import Metrics
 
 
 ONE_MODEL = (
@@ -171,35 +173,50 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :raises NoResult: if the task ends without a model, or the ``certify`` folder cannot be written afterwards.
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
-    # These import PyTorch, which must come after the check of its version.
-    from solvent.ml.api.online import Destination, train_online_trainer
-    from solvent.ml.backend.folders.certified_folder import CertifiedFolder
-    from solvent.ml.capture.frontends.accelerated import unwrap_prepared, validate_one_process
-    from solvent.ml.capture.frontends.processes import explaining_processes
-    from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import find_online_class
-    from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
-    from solvent.ml.train.stages import build_adapter, run_stages
-
     limit = None if budget is None else parse_solv(budget, "budget")
     request = with_consent(request, public)
     accepted = read_accept(accept, certifies=certify is not None)
     objects = (model, loss, optimizer, data)
-    loop, settings = _read_arguments(objects, validation, steps, epochs, variables)
-    validate_one_process(optimizer, data)
-    settings |= {"batch_size": batch_size, "scheduler": unwrap_prepared(scheduler)}
+    loop, settings = _read_arguments(objects, validation, steps, epochs, batch_size, scheduler, variables)
     arguments = TrainArguments(objects, loop, settings, request, advance)
-    if find_online_class(model):
-        destination = Destination(local, certify, include_data, account, limit, name)
+    return _dispatch(arguments, metrics, accepted, Destination(local, certify, include_data, account, limit, name))
+
+
+def _dispatch(
+    arguments: TrainArguments, metrics: Metrics | None, accepted: frozenset[Kind], destination: Destination
+) -> Any:
+    """Hand a call to the code for its kind of training, or to the reader that has intercepted it."""
+    # The imports in this file's functions need PyTorch, which must come after the check of its version.
+    from solvent.ml.capture.frontends.trainers.libraries.unsupported_trainers import find_online_class
+
+    if find_online_class(arguments.objects[0]):
+        from solvent.ml.api.online import train_online_trainer
+
         return train_online_trainer(arguments, metrics, accepted, destination)
     if stand_in := get_stand_in():
         return stand_in.train(arguments)
+    return _train_on_backend(arguments, metrics, accepted, destination)
+
+
+def _train_on_backend(
+    arguments: TrainArguments, metrics: Metrics | None, accepted: frozenset[Kind], destination: Destination
+) -> Any:
+    """Open the local or the network's backend, and run the stages on it."""
+    from solvent.ml.backend.folders.certified_folder import CertifiedFolder
+    from solvent.ml.capture.frontends.processes import explaining_processes
+    from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
+    from solvent.ml.train.stages import build_adapter, run_stages
+
+    model, _, _, data = arguments.objects
+    loop, request = arguments.loop, arguments.request
     library_trainer = None if loop is None else model
-    certified = CertifiedFolder.of(certify, library_trainer, include_data, UNPAID if local is False else "")
+    unpaid = UNPAID if destination.local is False else ""
+    certified = CertifiedFolder.of(destination.certify, library_trainer, destination.include_data, unpaid)
 
     trained_model = model if loop is None else loop.model
     call = {
         "model": trained_model,
-        "advances": advance or loop is not None,
+        "advances": arguments.advance or loop is not None,
         "is_trainer": loop is not None,
         "own_seed": None if loop is None else loop.own_seed,
         "requested_seed": request.seed,
@@ -208,11 +225,12 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         "certified": certified,
         "accepted": accepted,
     }
+    batch_size = arguments.settings["batch_size"]
     with exposing_scales(trained_model), explaining_processes(model, data, batch_size, is_plain=loop is None):
-        if device := read_device(local):
+        if device := read_device(destination.local):
             opening = training_locally(device, request, **call)
         else:
-            opening = training_on_network(account, request, limit, name, **call)
+            opening = training_on_network(destination.account, request, destination.budget, destination.name, **call)
         with opening as backend:
             return run_stages(build_adapter(backend, arguments, metrics))
 
@@ -222,9 +240,12 @@ def _read_arguments(
     validation: Any,
     steps: int | None,
     epochs: float | None,
+    batch_size: int | None,
+    scheduler: Any,
     variables: Mapping[str, Any],
 ) -> tuple[LibraryLoop | None, dict[str, Any]]:
     """Return the loop of a library's trainer, if the call has one, and the settings. Raises `InvalidRequest`."""
+    from solvent.ml.capture.frontends.accelerated import unwrap_prepared, validate_one_process
     from solvent.ml.capture.frontends.trainers import find_loop
     from solvent.ml.capture.frontends.trainers.keywords import UnknownKeyword
 
@@ -240,7 +261,8 @@ def _read_arguments(
     if loop is None:
         _validate_plain_call(model, optimizer, data, keywords)
         settings |= {"steps": steps, "epochs": epochs, "validation": validation}
-    return loop, settings
+    validate_one_process(optimizer, data)
+    return loop, settings | {"batch_size": batch_size, "scheduler": unwrap_prepared(scheduler)}
 
 
 def _validate_plain_call(model: Any, optimizer: Any, data: Any, unknown_keywords: Collection[str]) -> None:
