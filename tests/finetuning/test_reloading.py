@@ -255,3 +255,12 @@ def test_the_trial_of_a_task_file_makes_no_float32_copy_of_a_half_precision_base
         assert not seen.is_building
     _, loaded = compare.call_args.args
     assert find_stored(loaded.lm_head.weight) is not None
+
+
+@pytest.mark.parametrize("options", [{}, {"truncation": True, "padding": "max_length", "max_length": 5}])
+def test_the_trial_leaves_a_tokenizer_as_its_last_call_did(options: dict[str, Any]) -> None:
+    tokenizer = tiny.build_tokenizer()
+    tokenizer("w1 w2", **options)
+    before = tokenizer.backend_tokenizer.to_str()
+    assert not check(load_llama(), tokenizer)
+    assert tokenizer.backend_tokenizer.to_str() == before

@@ -9,6 +9,7 @@ from __future__ import annotations
 import copy
 import re
 from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 from functools import partial
 from operator import attrgetter
 from types import FunctionType
@@ -201,7 +202,31 @@ def _have_same_bits(tensor: Tensor, other: Tensor) -> bool:
 
 def compare_tokenizers(tokenizer: Any, loaded: Any) -> Iterator[str]:
     """Yield the texts that a loaded tokenizer encodes, pads or decodes in another way than the original."""
-    tokenizer = copy.deepcopy(tokenizer)  # a call changes its truncation and padding
+    with _borrowing(tokenizer) as borrowed:
+        differences = list(_list_tokenizer_differences(borrowed, loaded))
+    yield from differences
+
+
+@contextmanager
+def _borrowing(tokenizer: Any) -> Iterator[Any]:
+    """Yield a tokenizer whose calls do not change this one for good. Each sets a fast one's truncation and padding."""
+    backend = getattr(tokenizer, "backend_tokenizer", None)
+    if backend is None:
+        yield copy.deepcopy(tokenizer)
+        return
+    truncation, padding = backend.truncation, backend.padding
+    try:  # copying the backend would serialize its vocabulary, and parse that again
+        yield copy.deepcopy(tokenizer, {id(backend): backend})
+    finally:
+        backend.no_truncation()
+        backend.no_padding()
+        if truncation:
+            backend.enable_truncation(**truncation)
+        if padding:
+            backend.enable_padding(**padding)
+
+
+def _list_tokenizer_differences(tokenizer: Any, loaded: Any) -> Iterator[str]:
     vocabulary = tokenizer.get_vocab()
     if vocabulary != loaded.get_vocab():
         yield "the tokenizer loads with another vocabulary"
