@@ -16,10 +16,14 @@ from solvent.runtime.vm.check import MAX_NAME
 Array = np.ndarray
 PASS_BATCHES = "pass DataLoader(batches, batch_size=None)"
 COLOUR_CHANNELS = 3
+PLAIN_ITEMS = frozenset({torch.Tensor, Array, int, float})
+"""The types of a sample's items that are one field each."""
 
 
 def as_array(value: Any) -> Array:
     """Convert a tensor, array, image, number or list of them to an array. Raises `DataMalformed`."""
+    if type(value) is torch.Tensor and value.is_cpu and value.layout == torch.strided and value.dtype != torch.bfloat16:
+        return value.numpy(force=True)  # as below, in one call: this runs for every sample
     if isinstance(value, torch.Tensor):
         tensor = value.detach().to("cpu")
         if value.layout != torch.strided:
@@ -54,6 +58,8 @@ def describe_even_split(names: Iterable[str]) -> str:
 
 def fields_of(sample: Any) -> dict[str, Array]:
     """Return the fields of a sample or a batch. Raises `DataMalformed`."""
+    if type(sample) is tuple and len(sample) == 2 and PLAIN_ITEMS.issuperset(map(type, sample)):  # most samples
+        return {"input": as_array(sample[0]), "target": as_array(sample[1])}
     if isinstance(sample, Mapping):
         return {str(name): as_array(value) for name, value in sample.items()}
     if isinstance(sample, torch.Tensor | Array):

@@ -16,7 +16,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from solvent.ml.capture.batches.recorded_rows import SHARED_DTYPES, RowFinder
+from solvent.ml.capture.batches.recorded_rows import SHARED_BYTES, SHARED_DTYPES, RowFinder
 from solvent.ml.capture.batches.step_shapes import StepShape, extend
 from solvent.ml.capture.graph.builder import Shape
 from solvent.ml.capture.optim.accumulation import MicroSteps
@@ -26,7 +26,7 @@ from solvent.ml.samples.recording import Recording
 from solvent.ml.samples.sample_fields import Array, build_fields
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.job import epoch_order
-from solvent.ml.training.large_arrays import LARGE, RESIDENT_BYTES, allocate_array, page_out
+from solvent.ml.training.large_arrays import RESIDENT_BYTES, allocate_array, page_out
 from solvent.ml.training.program_limit import ProgramLimit
 from solvent.ml.training.updates import RECORDED_ORDER
 from solvent.runtime.vm.job import DataSource
@@ -253,7 +253,7 @@ def _share_rows(
     finders = {
         name: RowFinder(values, shapes[name])
         for name, values in recording.values.items()
-        if name in shapes and values.dtype in SHARED_DTYPES and values.nbytes >= LARGE
+        if name in shapes and values.dtype in SHARED_DTYPES and values.nbytes >= SHARED_BYTES
         if all(batch.fields[name].shape[1:] == shapes[name][1:] for batch in recording.batches)
     }
     if not finders:

@@ -13,6 +13,8 @@ from solvent.ml.training.datasets.repeated_rows import repeat_rows
 
 SHARED_DTYPES = (np.float32, np.uint8)
 """Those of images and signals. Integers are searched and reshaped as whole arrays when they are checked."""
+SHARED_BYTES = 32 * 2**20
+"""The size of a field from which its rows are found, and not copied."""
 
 
 class RowFinder:

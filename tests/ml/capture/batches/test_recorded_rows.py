@@ -42,7 +42,7 @@ def test_a_large_field_is_a_view_of_its_recording_with_the_root_and_file_of_a_co
 ):
     recording = record_images(sizes, dtype)
     copied = arranging(recording).data
-    monkeypatch.setattr(arrangement, "LARGE", 1)
+    monkeypatch.setattr(arrangement, "SHARED_BYTES", 1)
     shared = arranging(recording).data
 
     assert np.shares_memory(shared.fields["pixels"].rows, recording.values["pixels"])
@@ -55,7 +55,7 @@ def test_a_large_field_is_a_view_of_its_recording_with_the_root_and_file_of_a_co
 def test_a_field_that_is_converted_or_padded_is_copied(options, monkeypatch):
     recording = record_images([4, 4, 4], **options)
     root = arrange_unchecked(recording).data.root
-    monkeypatch.setattr(arrangement, "LARGE", 1)
+    monkeypatch.setattr(arrangement, "SHARED_BYTES", 1)
     data = arrange_unchecked(recording).data
     assert isinstance(data.fields["pixels"], np.ndarray)
     assert data.root == root
@@ -64,7 +64,7 @@ def test_a_field_that_is_converted_or_padded_is_copied(options, monkeypatch):
 def test_the_check_of_extreme_samples_does_not_expand_shared_rows(monkeypatch):
     recording = record_images([4, 4, 3])
     expected = list(samples._extremes(arrange_unchecked(recording).data, 4))
-    monkeypatch.setattr(arrangement, "LARGE", 1)
+    monkeypatch.setattr(arrangement, "SHARED_BYTES", 1)
     monkeypatch.delattr(RepeatedRows, "__array__")
     np.testing.assert_equal(list(samples._extremes(arrange_unchecked(recording).data, 4)), expected)
 
