@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import warnings
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 import numpy as np
@@ -29,7 +29,7 @@ NEGATIVES = 16
 """How many negative values are tried separately: -100 may mean "no label" while -1 is invalid."""
 ORDINARY = 16
 """How many of the first samples are tried to find a valid baseline for the rare values."""
-SLOW_MODEL = 10_000_000
+SLOW_MODEL = 1_000_000
 """The number of parameters from which a sample is repeated only a few times, unless the model needs a whole batch."""
 
 
@@ -111,12 +111,28 @@ def _extremes(data: Dataset, batch_size: int) -> Iterator[dict[str, np.ndarray]]
     full of -100 has no label at all."""
     rows = sorted({place[0] for array in data.fields.values() for place in _negative_places(array)})
     for first in range(0, len(rows), batch_size):
-        yield _samples(data, rows[first : first + batch_size])
-    for end in (np.max, np.min):
-        yield {
+        yield _shorten(_samples(data, rows[first : first + batch_size]))
+
+    def build_sample(end: Callable[..., np.ndarray]) -> dict[str, np.ndarray]:
+        return {
             name: (np.max if array.dtype == np.int32 and array.min() < 0 else end)(array, axis=0, keepdims=True)
             for name, array in data.fields.items()
         }
+
+    yield build_sample(np.max)  # whole, since the rows may be too long for the model
+    yield _shorten(build_sample(np.min))
+
+
+def _shorten(samples: dict[str, np.ndarray]) -> dict[str, np.ndarray]:
+    """Of long texts, keep only the columns with a rare value, the first, and a few with labels. All share one table."""
+    if find_length(Dataset(samples)) <= COLUMNS:
+        return samples
+    texts = [array for array in samples.values() if array.ndim > 1]
+    rare = [column for array in texts for _, column in _rare_places(array)]
+    is_labelled = np.logical_and.reduce([array >= 0 for array in texts])
+    labelled = np.argsort(-is_labelled.sum(axis=0), kind="stable")[:FEWEST_TOKENS]
+    columns = np.unique([0, *rare, *labelled])  # a causal loss skips the first label, so that must stay the first
+    return {name: array.take(columns, axis=1) if array.ndim > 1 else array for name, array in samples.items()}
 
 
 def _trouble(training: Trainable, samples: Mapping[str, np.ndarray], batch_size: int) -> str | None:

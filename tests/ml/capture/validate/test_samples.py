@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -102,3 +103,34 @@ def test_a_slow_model_s_bad_sample_is_found(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(samples, "SLOW_MODEL", 1)
     with pytest.raises(DataMalformed, match="IndexError"):
         check("categories", (4321, 0), 10)
+
+
+class Predictor(nn.Embedding):
+    """Predicts the next token."""
+
+    def forward(self, tokens: Tensor, labels: Tensor) -> Tensor:
+        return nn.functional.cross_entropy(super().forward(tokens)[:, :-1].mT, labels[:, 1:])
+
+
+def check_texts(name: str = "tokens", place: Any = (0, 0), value: int = 1) -> list[int]:
+    """Check texts of 300 tokens with a long prompt, and return the width of each batch that the model gets."""
+    tokens = np.arange(20 * 300).reshape(20, 300) % 9 + 1
+    fields = {"tokens": tokens, "labels": np.where(np.arange(300) < 200, -100, tokens)}
+    fields[name][place] = value
+    model = Predictor(10, 10)
+    with mock.patch.object(nn.functional, "embedding", wraps=nn.functional.embedding) as embedding:
+        training = Training(model, find_objective(model, None, list(fields)), torch.optim.SGD(model.parameters()))
+        assert check_samples(training, as_dataset(fields), batch_size=2)
+    return [call.args[0].shape[1] for call in embedding.call_args_list]
+
+
+def test_only_one_trial_of_long_texts_has_whole_rows() -> None:
+    *short, whole = sorted(check_texts())
+    assert (whole, max(short) < 30) == (300, True)
+
+
+@pytest.mark.parametrize(("name", "value"), [("tokens", 10), ("tokens", -1), ("labels", 10), ("labels", -1)])
+@pytest.mark.parametrize("column", [1, 299])
+def test_a_bad_value_is_found_anywhere_in_long_texts(name: str, value: int, column: int) -> None:
+    with pytest.raises(DataMalformed, match=rf"{name}\[13, {column}\] is {value}, .* IndexError"):
+        check_texts(name, (13, column), value)
