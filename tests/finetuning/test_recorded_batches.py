@@ -18,7 +18,9 @@ from transformers import (
     LlamaForCausalLM,
 )
 
-from solvent.ml.capture.batches.packing import build_cost, find_cheapest_packing
+from solvent.ml.capture.batches import trials
+from solvent.ml.capture.batches.packing import build_cost, choose_packing, find_cheapest_packing
+from solvent.ml.capture.batches.probe import probing
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.frontends.trainers import find_loop
@@ -176,3 +178,73 @@ def test_the_batches_of_trl_are_packed_or_filled_exactly():
 def test_a_longer_step_costs_more_also_without_layers(layers):
     cost = build_cost(LlamaForCausalLM(LlamaConfig(**SIZES | {"num_hidden_layers": layers})))
     assert 0 < cost(1, 8) < cost(1, 16)
+
+
+LONG_TEXTS = [torch.arange(size) * 7 % 29 + 1 for size in (70, 200, 95, 120, 400, 64, 81, 150)]
+
+
+def record_long_texts(epochs=1):
+    return record([[(chats(LONG_TEXTS[first : first + 2]), 1.0)] for first in range(0, len(LONG_TEXTS), 2)] * epochs)
+
+
+def average_over_rows(model, batch):
+    labels = batch.pop("labels")[:, 1:]
+    losses = nn.functional.cross_entropy(model(**batch).logits[:, :-1].mT, labels, reduction="none")
+    return (losses.sum(1) / (labels != -100).sum(1)).mean()
+
+
+def penalise_all_logits(model, batch):
+    output = model(**batch)
+    return output.loss + (output.logits.abs() - 30).relu().mean()
+
+
+def ignore_positions(model, batch):
+    batch.pop("position_ids", None)
+    return own_loss(model, batch)
+
+
+@pytest.mark.parametrize("loss", [own_loss, average_over_rows, penalise_all_logits, ignore_positions])
+def test_a_few_tokens_of_long_texts_show_whether_they_may_be_packed(loss):
+    widths = []
+
+    def watched(model, batch):
+        widths.append(batch["input_ids"].shape[1])
+        return loss(model, batch)
+
+    model, recording = llama(), record_long_texts()
+    with probing(recording, model, watched, torch.optim.SGD(model.parameters())) as probe:
+        packing = choose_packing(recording.updates, probe.with_generic_weights())
+        assert max(widths) < min(map(len, LONG_TEXTS))  # the block's end restores the list
+    assert (packing is not None) == (loss is own_loss)
+
+
+def test_a_model_that_refuses_short_rows_is_packed():
+    def needs_long_rows(model, batch):
+        assert batch["input_ids"].shape[1] > 60
+        return own_loss(model, batch)
+
+    model = llama()
+    config = from_recording(record_long_texts(), model, needs_long_rows, torch.optim.SGD(model.parameters()))
+    assert config.arrangement.is_packed
+
+
+@pytest.mark.parametrize("max_cost", [trials.MAX_COST, 0])
+def test_real_lengths_are_tried_however_short_the_training_and_large_the_model(monkeypatch, max_cost):
+    def counts_late_columns(model, batch):
+        output = model(**batch)
+        return output.loss + output.logits[:, 100:].pow(2).sum()
+
+    monkeypatch.setattr(trials, "LEAST_ALLOWANCE", 0)
+    monkeypatch.setattr(trials, "MAX_COST", max_cost)
+    model = llama()
+    config = from_recording(record_long_texts(), model, counts_late_columns, torch.optim.SGD(model.parameters()))
+    assert not config.arrangement.is_packed
+
+
+def test_a_longer_training_pays_for_more_trials(monkeypatch):
+    monkeypatch.setattr(trials, "LEAST_ALLOWANCE", 0)
+    model = BertForMaskedLM(BERT)
+    optimizer = torch.optim.SGD(model.parameters())
+    short, long = (from_recording(record_long_texts(epochs), model, own_loss, optimizer) for epochs in (1, 500))
+    assert len(short.arrangement.trials) == 2, "the choice of the padding, and the most padded update"
+    assert len(long.arrangement.trials) > 2

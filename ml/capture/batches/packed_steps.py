@@ -9,7 +9,16 @@ from itertools import chain
 import numpy as np
 
 from solvent.ml.capture.batches.arrangement import PACKING, Arrangement, Fields, Step, Trial, store, take_rows
-from solvent.ml.capture.batches.packing import LABELS, PackedRow, Packing, Span, choose_packing, list_spans
+from solvent.ml.capture.batches.packing import (
+    LABELS,
+    PackedRow,
+    Packing,
+    Span,
+    build_pair_trial,
+    choose_packing,
+    choose_pair,
+    list_spans,
+)
 from solvent.ml.capture.batches.probe import Probe
 from solvent.ml.capture.batches.trials import build_trials, is_affordable, run_trial
 from solvent.ml.capture.user_step.objective import IGNORED
@@ -38,10 +47,12 @@ def pack(
         return pack(recording, probe, held_out, int8, len(chosen.lengths) - 1)
 
     steps: list[list[Step]] = [[(row.weight, row.join) for row in update] for update in rows_by_update]
-    of_updates = build_trials(probe, steps, dict.fromkeys(range(len(steps)), CHANGES))
+    of_updates = build_trials(probe, steps, dict.fromkeys(range(len(steps)), CHANGES), needs_each_kind=False)
     tried = {row.length for number in of_updates for row in rows_by_update[number]}
     of_rows = _build_row_trials(probe, [row for row in rows if row.length not in tried])
     trials = (*of_updates.values(), *of_rows)
+    if not trials:  # the model is so large that none is affordable, but one must have sequences of real lengths
+        trials = (build_pair_trial(choose_pair(recording.updates), chosen.is_sum),)
     agrees = all(run_trial(probe, trial).agrees for trial in trials)
     # A task of one program must not depend on how many it might have had: a certificate does not say that.
     if has_several and (not agrees or len({row.length for row in rows}) == 1):

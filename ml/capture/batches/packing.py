@@ -49,6 +49,8 @@ COMMON_LAYERS = 2
 """What it costs besides its layers, in layers."""
 CHECKED_STEPS = 4
 """How many of its steps the checks against PyTorch cost."""
+PROBED_COLUMNS = 8
+"""About how many tokens of a row are kept to choose a packing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -226,31 +228,76 @@ def find_cheapest_packing(
 
 
 def choose_packing(updates: Sequence[Update], probe: Probe, int8: bool = False, max_lengths: int = 1) -> Packing | None:
-    """Return the packing that leaves loss and gradients unchanged, if any. Call `find_cheapest_packing` first."""
-    batches = [batch.fields for update in updates for batch in update.batches]
-    labelled = (fields for fields in batches if (fields[LABELS][:, 1:] != IGNORED).any())
-    probed = sorted(labelled, key=_rank)[:2]
-    scalars = {name: array for name, array in probed[0].items() if not array.ndim}
-    probed = [_take_extremes(fields) | scalars for fields in probed]
+    """Return the packing that leaves loss and gradients unchanged, if any. Call `find_cheapest_packing` first.
 
-    # Compare the two batches, run one by one, with all their sequences in one row.
-    groups = [list(list_spans(fields)) for fields in probed]
-    spans = [span for group in groups for span in group]
-    row = PackedRow(probed[0], spans, sum(span.length for span in spans) + 1).join()
-    packed_probe = replace(probe, loss=without_cache(probe.loss))
-    packed = packed_probe.measure(row)
-    if packed is None or len(probed) < 2:
+    A few tokens of each sequence show whether sequences see each other, and how the loss weighs tokens and padding.
+    The caller must try real lengths too.
+    """
+    pair = choose_pair(updates)
+    if len(pair) < 2:
         return None
-    unpacked = [probe.measure(fields) for fields in probed]
-    shares = [_count_labels(group) / _count_labels(spans) for group in groups]
-    is_likely_sum = bool(scalars)  # a sum is usually divided by num_items_in_batch
+    packed_probe = replace(probe, loss=without_cache(probe.loss))
+    for probed in ([_shorten(fields) for fields in pair], pair):  # a model may refuse short rows
+        row = _join(probed)
+        packed = packed_probe.measure(row)
+        unpacked = [] if packed is None else [probe.measure(fields) for fields in probed]
+        if unpacked and all(outcome is not None for outcome in unpacked):
+            break
+    else:
+        return None
+
+    is_likely_sum = any(not array.ndim for array in row.values())  # a sum is usually divided by num_items_in_batch
     for is_sum in (is_likely_sum, not is_likely_sum):
-        weights = [1.0, 1.0] if is_sum else shares
-        total = add_outcomes(zip(weights, unpacked, strict=True))
-        if agree(packed_probe.without_noisy_points([(1, row)], packed, total), [(1, total)]):
-            probe.passed.append(Trial(frozenset({PACKING}), list(zip(weights, probed, strict=True)), [(1, row)]))
+        trial = build_pair_trial(probed, is_sum)
+        total = add_outcomes(zip((weight for weight, _ in trial.recorded), unpacked, strict=True))
+        if agree(packed_probe.without_noisy_points(trial.stored, packed, total), [(1, total)]):
+            probe.passed.append(trial)
             return find_cheapest_packing(updates, probe.model, is_sum, int8, max_lengths)
     return None
+
+
+def choose_pair(updates: Sequence[Update]) -> list[Fields]:
+    """Return two rows of each of two small batches that have labels, all with the same scalars; fewer if none has."""
+    batches = [batch.fields for update in updates for batch in update.batches]
+    labelled = (fields for fields in batches if (fields[LABELS][:, 1:] != IGNORED).any())
+    pair = sorted(labelled, key=_rank)[:2]
+    scalars = {name: array for name, array in pair[0].items() if not array.ndim}
+    return [_take_extremes(fields) | scalars for fields in pair]
+
+
+def build_pair_trial(pair: Sequence[Fields], is_sum: bool) -> Trial:
+    """Return the trial that compares some batches, run one by one, with all their sequences in one row."""
+    labels = [_count_labels(list(list_spans(fields))) for fields in pair]
+    weights = [1.0 if is_sum else count / sum(labels) for count in labels]
+    return Trial(frozenset({PACKING}), list(zip(weights, pair, strict=True)), [(1.0, _join(pair))])
+
+
+def _join(batches: Sequence[Fields]) -> Fields:
+    spans = [span for fields in batches for span in list_spans(fields)]
+    return PackedRow(batches[0], spans, sum(span.length for span in spans) + 1).join()
+
+
+def _shorten(fields: Fields) -> Fields:
+    """Keep about `PROBED_COLUMNS` of a batch, and those at which a sequence, its labels or its padding begin or end."""
+    kinds = [fields[LABELS] != IGNORED]
+    if MASK in fields:
+        kinds.append(fields[MASK] != 0)
+    if POSITIONS in fields:
+        kinds.append(fields[POSITIONS] == 0)
+    is_border = np.diff(np.concatenate(kinds)).any(axis=0)
+    width = fields[LABELS].shape[1]
+    is_kept = np.arange(width) % math.ceil(width / PROBED_COLUMNS) == 0
+    is_kept |= np.append(is_border, True) | np.append(True, is_border)
+    short = {name: array.compress(is_kept, axis=1) if array.ndim else array for name, array in fields.items()}
+    if POSITIONS in short:
+        for span in list_spans(short):
+            span.read(POSITIONS)[:] = np.arange(span.length)
+
+    def count_sizes(batch: Fields) -> int:
+        return len({span.labels for span in list_spans(batch)})
+
+    # If all sequences have as many labels, a mean over sequences looks like one over tokens.
+    return fields if count_sizes(short) == 1 < count_sizes(fields) else short
 
 
 def _rank(fields: Fields) -> tuple[bool, int]:

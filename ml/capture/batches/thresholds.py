@@ -13,7 +13,6 @@ from weakref import WeakSet
 import torch
 from torch import Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
-from torch.utils._pytree import tree_leaves
 
 CLIPS = frozenset(
     {"relu", "clamp", "clamp_min", "clamp_max", "hardtanh", "threshold", "maximum", "minimum", "fmax", "fmin"}
@@ -38,6 +37,8 @@ class MirroredThresholds(TorchDispatchMode):
 
     def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
+        if self.has_met and not self.mirrored:  # nothing is left to find
+            return func(*args, **kwargs)
         changing = [tensor for tensor in _list_floats(args) if self._changes_in_training(tensor)]
         if not changing:
             return func(*args, **kwargs)
@@ -69,5 +70,7 @@ class MirroredThresholds(TorchDispatchMode):
 
 
 def _list_floats(values: Any) -> list[Tensor]:
-    tensors = [value for value in tree_leaves(values) if isinstance(value, Tensor)]
-    return [tensor for tensor in tensors if tensor.is_floating_point() and tensor.layout == torch.strided]
+    """Return the dense float tensors in an operator's arguments or results. ``tree_leaves`` would be slower."""
+    if isinstance(values, Tensor):
+        return [values] if values.is_floating_point() and values.layout == torch.strided else []
+    return [tensor for value in values for tensor in _list_floats(value)] if isinstance(values, list | tuple) else []

@@ -25,6 +25,14 @@ MAX_TOKENS = 8192
 """The tokens of a step above which its logits may not fit in memory."""
 SPREAD = 6
 """How many cheap trials are spread over the training, in addition to those of each kind."""
+POINTS = 3
+"""About how many times a cheap trial runs its batches."""
+SHARE = 0.02
+"""The share of a training's own cost that its trials may have."""
+LEAST_ALLOWANCE = 3e8
+"""The `estimate_cost` that the trials of any training may have: a fraction of a second."""
+ELEMENT_COST = 500
+"""The least cost of one number of a batch. A convolution uses each of its few parameters for every pixel."""
 
 
 class Finding(NamedTuple):
@@ -61,27 +69,53 @@ def _measure_width(fields: Fields) -> float:
 
 
 def build_trials(
-    probe: Probe, steps: Sequence[Sequence[Step]], changes: Mapping[int, frozenset[Change]]
+    probe: Probe,
+    steps: Sequence[Sequence[Step]],
+    changes: Mapping[int, frozenset[Change]],
+    needs_each_kind: bool = True,
 ) -> dict[int, Trial]:
-    """Return affordable trials by update, for some of the updates that have ``changes``.
+    """Return affordable trials by update, for as many of the updates with ``changes`` as `compute_allowance` pays for.
 
     :param steps: the stored steps of each update.
+    :param needs_each_kind: whether each set of changes gets a trial, even beyond the allowance.
     """
     if not changes or not probe.has_weights or probe.parameter_count >= LARGE_MODEL:
         return {}
 
-    def build(number: int) -> Trial:
-        recorded = [(batch.weight, batch.fields) for batch in probe.recording.updates[number].batches]
-        stored = [(weight, make()) for weight, make in steps[number]]
-        return Trial(changes[number], recorded, stored)
+    def build(numbers: Iterable[int]) -> dict[int, Trial]:
+        trials = {}
+        for number in numbers:
+            recorded = [(batch.weight, batch.fields) for batch in probe.recording.updates[number].batches]
+            trials[number] = Trial(changes[number], recorded, [(weight, make()) for weight, make in steps[number]])
+        return _sort_by_growth(trials)
 
     # The widest update is padded least, so it is tried only if that is cheap.
-    trials = {number: build(number) for number in choose_updates(probe.recording, changes, with_widest=False)}
-    if all(estimate_cost(probe, trial) <= CHEAP for trial in trials.values()):
+    candidates = build(choose_updates(probe.recording, changes, with_widest=False))
+    if all(estimate_cost(probe, trial) <= CHEAP for trial in candidates.values()):
         spread = sorted(changes)[:: len(changes) // SPREAD + 1]
-        trials = {number: build(number) for number in (*choose_updates(probe.recording, changes), *spread)}
-    most_changed_first = sorted(trials.items(), key=lambda item: -_measure_growth(item[1]))
-    return {number: trial for number, trial in most_changed_first if is_affordable(probe, trial)}
+        candidates |= build(sorted({*choose_updates(probe.recording, changes), *spread} - candidates.keys()))
+
+    allowance = compute_allowance(probe)
+    chosen: dict[int, Trial] = {}
+    for number, trial in candidates.items():
+        cost = estimate_cost(probe, trial)
+        cost *= POINTS if cost <= CHEAP else 1
+        is_needed = needs_each_kind and all(trial.changes != other.changes for other in chosen.values())
+        if (cost <= allowance or is_needed) and is_affordable(probe, trial):
+            chosen[number] = trial
+            allowance -= cost
+    return _sort_by_growth(chosen)
+
+
+def compute_allowance(probe: Probe) -> float:
+    """Return the `estimate_cost` that all trials of a training may have together, before it and again after it."""
+    training = _estimate_passes(probe, (batch.fields for batch in probe.recording.batches))
+    return max(LEAST_ALLOWANCE, SHARE * training)
+
+
+def _sort_by_growth(trials: Mapping[int, Trial]) -> dict[int, Trial]:
+    """Put the updates first that are changed most."""
+    return dict(sorted(trials.items(), key=lambda item: -_measure_growth(item[1])))
 
 
 def _measure_growth(trial: Trial) -> float:
@@ -96,8 +130,13 @@ def is_affordable(probe: Probe, trial: Trial) -> bool:
 
 
 def estimate_cost(probe: Probe, trial: Trial) -> float:
-    """Return the parameters times the positions of a trial's batches, which its time is roughly proportional to."""
-    return probe.parameter_count * sum(_count_positions(fields) for _, fields in (*trial.recorded, *trial.stored))
+    """Return about how many multiplications the forward passes of a trial's batches have."""
+    return _estimate_passes(probe, (fields for _, fields in (*trial.recorded, *trial.stored)))
+
+
+def _estimate_passes(probe: Probe, batches: Iterable[Fields]) -> float:
+    parameters = probe.parameter_count
+    return sum(max(parameters * _count_positions(batch), ELEMENT_COST * count_elements(batch)) for batch in batches)
 
 
 def _count_positions(fields: Fields) -> int:

@@ -5,11 +5,14 @@ A term of the loss may be 0 wherever it is probed before the training, as a pena
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from functools import partial
+
 import torch
 
 from solvent.ml.capture.batches.arrangement import Change, Trial, describe_changes, show_gap
 from solvent.ml.capture.batches.probe import MARGIN, ROUNDINGS, Probe, measure_gap, probing
-from solvent.ml.capture.batches.trials import CHEAP, estimate_cost, measure_side, measure_stored
+from solvent.ml.capture.batches.trials import CHEAP, compute_allowance, estimate_cost, measure_side, measure_stored
 from solvent.ml.capture.config import Supervised, TrainingConfig
 from solvent.ml.capture.user_step.eager import nudge
 from solvent.ml.capture.user_step.wrappers import unwrap
@@ -33,12 +36,7 @@ def describe_final_difference(config: TrainingConfig) -> str:
         stage("checking the trained model"),
         probing(arranged.recording, model, arranged.loss, trainer.optimizer) as probe,
     ):
-        tried = set[frozenset[Change]]()
-        for trial in arranged.trials:
-            if estimate_cost(probe, trial) > CHEAP:
-                if trial.changes in tried:
-                    continue
-                tried.add(trial.changes)
+        for trial in _choose_trials(probe, arranged.trials):
             if gap := _measure_beyond_rounding(probe, trial):
                 gaps[trial.changes] = max(gap, gaps.get(trial.changes, 0.0))
     if not gaps:
@@ -52,6 +50,22 @@ def describe_final_difference(config: TrainingConfig) -> str:
         blamed = blamed.difference(*harmless) or blamed
     causes, remedies = describe_changes(blamed)
     return DIFFERS.format(causes=causes, gap=show_gap(max(gaps.values())), remedies=remedies)
+
+
+def _choose_trials(probe: Probe, trials: Sequence[Trial]) -> list[Trial]:
+    """Return the trials that the allowance pays for, and at least the cheapest for each set of changes."""
+    allowance = compute_allowance(probe)
+    chosen: list[Trial] = []
+    for trial in trials:
+        cost = estimate_cost(probe, trial)
+        is_new = all(trial.changes != other.changes for other in chosen)
+        if cost <= allowance and (is_new or cost <= CHEAP):
+            chosen.append(trial)
+            allowance -= cost
+    for trial in sorted(trials, key=partial(estimate_cost, probe)):
+        if all(trial.changes != other.changes for other in chosen):
+            chosen.append(trial)
+    return chosen
 
 
 def _measure_beyond_rounding(probe: Probe, trial: Trial) -> float:
