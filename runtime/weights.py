@@ -179,7 +179,7 @@ CALLS = {
     "tasks.place_data": 1_200_000,
     "tasks.place_unhosted": 1_200_000,
     "tasks.plan": 1_300_000,
-    "tasks.plan.step": 40,
+    "tasks.plan.step": 80,
     "tasks.program.byte": 2,
     "tasks.program.tensor": 15_000,
     "tasks.schedule.node": 17_000,

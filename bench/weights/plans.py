@@ -10,6 +10,7 @@ from solvent.bench.weights import large_programs
 from solvent.bench.weights.weighing import Action, Case, World, account, call, give_held
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.dispute.game import open_game
+from solvent.runtime.dispute.moves import Phase
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import disputes, system, tasks
 from solvent.runtime.pallets.disputes.calls import weigh_game
@@ -26,7 +27,7 @@ from solvent.runtime.vm.program import Node, Program
 SUBMITTER = account(31)
 DISPUTE = 2_000
 CLOCKS = 3
-"""The most replays whose time one move computes."""
+"""The most replays whose time one move computes. At most two of them take any, and so count the plan's steps."""
 
 
 def planning(world: World) -> Iterator[Case]:
@@ -93,8 +94,8 @@ def _read_in_dispute(world: World, plan: StepPlan, first: Program, number: int) 
 
     def run(ctx: Context) -> None:
         due_gas(ctx, game)
-        for _ in range(CLOCKS):
+        for phase in (Phase.SEGMENT_ROOT, *[Phase.SELECT] * (CLOCKS - 1)):  # `due_gas` has counted them once
             weigh_game(ctx.state, move)
-            replay_blocks(ctx, game)
+            replay_blocks(ctx, replace(game, phase=phase))
 
     return run

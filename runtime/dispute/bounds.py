@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from solvent.runtime.commitments import chunk_count
-from solvent.runtime.dispute.leaf import recipe_of
+from solvent.runtime.dispute.leaf import global_step, recipe_of
 from solvent.runtime.dispute.moves import Level, Phase
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.trees import FAN_LEVELS, depth_of
@@ -69,14 +69,24 @@ def replay_gas(checked: ProgramView, game: Game, others: Sequence[Summary] = (),
     """
     if game.phase not in (Phase.SEGMENT_ROOT, Phase.STEP_ROOT):
         return 0
-    job = game.claim.job
-    steps = job.steps if game.phase is Phase.SEGMENT_ROOT else game.step
     operations = [checked.gas, *(summary.gas for summary in others)]
-    return sum(gas * count_runs(order, index, job.first_step, steps) for index, gas in enumerate(operations))
+    return sum(gas * count_replayed(game, order, index) for index, gas in enumerate(operations))
+
+
+def count_replayed(game: Game, order: bytes, program: int) -> int:
+    """Count the steps of a plan's program with this index in the replay that the due move needs, if it needs one.
+
+    A replay that opens a value runs the disputed step twice.
+    """
+    job = game.claim.job
+    if game.phase is Phase.SEGMENT_ROOT:
+        return count_runs(order, program, job.first_step, job.steps)
+    is_repeated = game.phase is not Phase.STEP_ROOT and order[global_step(game) % len(order)] == program
+    return count_runs(order, program, job.first_step, game.step) + is_repeated
 
 
 def replay_time(
-    checked: ProgramView, game: Game, recomputation: int | None = None, slowest: Summary | None = None
+    checked: ProgramView, game: Game, recomputation: int | None = None, replayed: Summary | None = None
 ) -> int:
     """Return the time that a party needs to replay and hash before the due move, in scalar operations.
 
@@ -85,17 +95,17 @@ def replay_time(
     Parties that follow a schedule, which adds ``recomputation`` to each step, store no values. They get another replay
     for each move that opens one, since other disputes may have taken their memory meanwhile.
 
-    :param slowest: with a plan, the program as which every replayed step counts. ``recomputation`` is then its own.
+    :param replayed: with a plan, the program as which every step counts. ``recomputation`` is then its own.
     """
-    step = plain_step_time(slowest or checked.summary) + (recomputation or 0)
+    step = plain_step_time(replayed or checked.summary) + (recomputation or 0)
     return _replay_time(checked, game, step, recomputation is not None)
 
 
 def replay_overhead(
-    checked: ProgramView, game: Game, recomputation: int | None = None, slowest: Summary | None = None
+    checked: ProgramView, game: Game, recomputation: int | None = None, replayed: Summary | None = None
 ) -> int:
     """Return the part of `replay_time` that is not spent in kernels: hashing, interpreting, and beginning steps."""
-    summary = slowest or checked.summary
+    summary = replayed or checked.summary
     return _replay_time(checked, game, plain_step_time(summary) - summary.gas, recomputation is not None)
 
 

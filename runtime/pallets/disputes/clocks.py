@@ -10,13 +10,23 @@ Without these additions, a cheat would move whenever its opponent has just switc
 Time for replays comes on top. Each root that is due costs both parties a replay: the defender to answer, and the
 challenger to compare. A party does a task's replays one after the other, and none of its clocks in that task runs until
 it has had time for all of them. Otherwise sham disputes about the segments of a very large task would overload it.
-With a plan, every replayed step gets the time of the slowest program.
+With a plan, each replayed step gets the time of its own program. By the slowest one, a submitter could add an expensive
+program that hardly runs, dispute its cheap task, and lock the workers' stakes for years.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from solvent.runtime.codec import replace
-from solvent.runtime.dispute.bounds import ROOT_PHASES, is_first_reveal, replay_gas, replay_overhead, replay_time
+from solvent.runtime.dispute.bounds import (
+    ROOT_PHASES,
+    count_replayed,
+    is_first_reveal,
+    replay_gas,
+    replay_overhead,
+    replay_time,
+)
 from solvent.runtime.dispute.game import program_of, turn
 from solvent.runtime.dispute.moves import Party, Phase
 from solvent.runtime.dispute.records import Game
@@ -53,10 +63,19 @@ def replay_blocks(ctx: Context, game: Game, speed: int = 0) -> int:
     paces = [(RECOMPUTATION.get(ctx.state, root), _require_summary(ctx.state, root)) for root in roots]
     network_speed = parameters(ctx.state).gas_per_block
     task_speed = max(network_speed, speed)
-    time = gas_units(max(replay_time(program, game, *pace) for pace in paces))
-    overhead = gas_units(OVERHEAD_MARGIN * max(replay_overhead(program, game, *pace) for pace in paces))
+    times = [replay_time(program, game, *pace) for pace in paces]
+    if not any(times):
+        return 0
+    runs = [1] if plan is None else [count_replayed(game, plan.order, index) for index in range(len(roots))]
+    time = gas_units(_average(times, runs))
+    overhead = gas_units(OVERHEAD_MARGIN * _average([replay_overhead(program, game, *pace) for pace in paces], runs))
     # time / task_speed + overhead / network_speed, rounded up.
     return -(-(time * network_speed + overhead * task_speed) // (task_speed * network_speed))
+
+
+def _average(times: Sequence[int], runs: Sequence[int]) -> int:
+    """Return a replay's time, given what it would take if all steps ran one program, and how many steps run each."""
+    return -(-sum(time * count for time, count in zip(times, runs, strict=True)) // sum(runs))
 
 
 def _require_summary(state: State, root: bytes) -> Summary:

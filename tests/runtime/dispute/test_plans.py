@@ -6,13 +6,12 @@ import pytest
 
 from solvent.ml.dispute.reference import Fault, WrongPack, WrongResult
 from solvent.runtime.codec import replace
-from solvent.runtime.dispute.bounds import replay_overhead, replay_time
 from solvent.runtime.dispute.game import apply_move, open_game, program_of
 from solvent.runtime.dispute.moves import InvalidMove, Party, Phase
 from solvent.runtime.pallets import disputes, system, tasks
 from solvent.runtime.pallets.disputes.clocks import OVERHEAD_MARGIN, replay_blocks
-from solvent.runtime.vm.gas import gas_units
-from tests.runtime.market.plans import PLANNED, STEPS, PlanDisputes, trace
+from solvent.runtime.vm.gas import BYTE_OVERHEAD, gas_units, step_time
+from tests.runtime.market.plans import PLANNED, STEPS, PlanDisputes, PlanMarket, list_stores, planned, trace
 
 FIRST_STEP = 3
 """Of segment 2, which runs the most expensive program, then the cheapest, then the first."""
@@ -55,18 +54,36 @@ def test_a_move_is_judged_by_no_other_program_than_that_of_the_step() -> None:
             apply_move(game, STEPS.first, None, Party.DEFENDER, plan)  # type: ignore[arg-type]
 
 
-def test_the_bond_follows_the_segments_gas_and_the_clock_its_slowest_program() -> None:
+def test_the_bond_follows_the_segments_gas() -> None:
     market = PlanDisputes(wrong_result(2), gas_per_block=1)
     market.open()
     network = system.parameters(market.state)
     gas = gas_units(STEPS.count_operations(FIRST_STEP, 3))
     assert market.dispute().bond == tasks.dispute_bond(network, market.record.price * gas)
 
-    _, opened = disputes.require_open(market.state, 0)
-    slowest = STEPS.programs[2].summary
-    for game in (opened, replace(opened, phase=Phase.STEP_ROOT, step=2)):  # a cheap step after an expensive one
-        disputed = next(one for one in STEPS.programs if one.root == program_of(game, STEPS.plan))
-        time = gas_units(replay_time(disputed, game, None, slowest))
-        overhead = gas_units(OVERHEAD_MARGIN * replay_overhead(disputed, game, None, slowest))
-        assert replay_blocks(market.start_block(), game) == time + overhead
-        assert time > gas_units(replay_time(disputed, game))
+
+@pytest.mark.parametrize("recompute", [False, True])
+def test_a_replay_gets_the_time_of_the_programs_that_it_runs(recompute: bool) -> None:
+    market = PlanMarket(spec=PLANNED)
+    market.send(*list_stores(recompute=recompute), planned(recompute=recompute))
+    ctx = market.start_block()
+    network = system.parameters(ctx.state)
+    system.PARAMETERS.put(ctx.state, replace(network, disputes=replace(network.disputes, gas_per_block=1)))
+
+    def require_time(segment: int, phase: Phase, step: int, programs: list[int], hashed: int = 0) -> None:
+        game = open_game(tasks.claim_of(PLANNED, trace(None, 2)[0], segment))
+        replayed = [STEPS.programs[index] for index in programs]
+        time = sum(step_time(program, recompute) for program in replayed) + BYTE_OVERHEAD * hashed
+        overhead = sum(step_time(program) - program.gas for program in replayed) + BYTE_OVERHEAD * hashed
+        expected = gas_units(time) + gas_units(OVERHEAD_MARGIN * overhead)
+        assert replay_blocks(ctx, replace(game, phase=phase, step=step)) == expected
+
+    # The most expensive program is number 2. A replay without it gets no time for it, however expensive it is.
+    cheapest = STEPS.programs[1].summary
+    require_time(2, Phase.SEGMENT_ROOT, 0, [2, 1, 0])
+    require_time(2, Phase.STEP_ROOT, 2, [2, 1], cheapest.value_bytes)
+    require_time(1, Phase.STEP_ROOT, 2, [0, 1], cheapest.value_bytes)
+    if recompute:
+        require_time(1, Phase.CHUNK, 3, [0, 1, 2, 2], STEPS.programs[2].summary.largest_value)
+    else:
+        require_time(1, Phase.CHUNK, 3, [])
