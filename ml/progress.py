@@ -85,22 +85,25 @@ def stage(name: str, total: int | None = None, unit: str = "") -> Iterator[Advan
         with _Display() as display, reporting(display.update), stage(name, total, unit) as shown:
             yield shown
         return
-    current, reported, outer = Progress(name, 0, total, unit), time.monotonic(), _OPEN.get()
+    latest, reported, outer = (0, ""), time.monotonic(), _OPEN.get()
+
+    def describe() -> Progress:
+        return Progress(name, latest[0], total, unit, note=latest[1])
 
     def advance(done: int, note: str = "") -> None:
-        nonlocal current, reported
-        current = replace(current, done=done, note=note)
+        nonlocal latest, reported
+        latest = done, note  # a `Progress` for each call would take a tenth of a tiny model's training
         if time.monotonic() - reported >= INTERVAL:
             reported = time.monotonic()
-            listener(current)
+            listener(describe())
 
-    listener(current)
-    token = _OPEN.set(lambda: current)
+    listener(describe())
+    token = _OPEN.set(describe)
     try:
         yield advance
     finally:
         _OPEN.reset(token)
-        listener(replace(current, is_over=True))
+        listener(replace(describe(), is_over=True))
         if outer is not None:
             listener(outer())
 

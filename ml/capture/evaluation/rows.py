@@ -18,6 +18,7 @@ from torch.utils.data import (
     IterableDataset,
     RandomSampler,
     SequentialSampler,
+    TensorDataset,
     WeightedRandomSampler,
     default_collate,
 )
@@ -31,6 +32,7 @@ from solvent.ml.samples.recording import seeded
 from solvent.ml.samples.sample_fields import Array, build_fields, fields_of
 from solvent.ml.samples.sources import call_source, load_data, split_source
 from solvent.ml.samples.tables import UNNAMED
+from solvent.ml.samples.torch_data import is_tensors
 from solvent.ml.training.datasets.data import ColumnNames, DataMalformed, Dataset
 from solvent.ml.training.tensor_files import map_file
 
@@ -191,14 +193,25 @@ def _is_read_by_row(rows: Any) -> bool:
 def _read_padded(source: Any, model: nn.Module, seed: int = READING_SEED) -> Rows:
     """Read the numeric fields of every row. A loader's sampler runs only once, since it may pick at random."""
     with seeded(seed):
+        if is_tensors(source) and len(source):
+            return _take_tensors(source)
         if not isinstance(source, DataLoader):
             return _pad([_drop_text(sample) for sample in _iterate(source)], model)
         if source.batch_sampler is None:
             raise DataMalformed("the loader has batch_size=None, so its rows cannot be told apart: pass the dataset")
         sampled = _list_sampled(source)
         indices = None if sampled is None else sorted({index for batch in sampled for index in batch})
-        rows = _pad([_collate_alone(source, sample) for sample in _iterate(source.dataset, indices)], model)
+        samples: Any = source.dataset
+        if is_tensors(samples) and len(samples) and indices is None and source.collate_fn is default_collate:
+            rows = _take_tensors(samples)
+        else:
+            rows = _pad([_collate_alone(source, sample) for sample in _iterate(samples, indices)], model)
     return replace(rows, loader=source, batches=_list_batches(source, sampled, len(rows)))
+
+
+def _take_tensors(samples: TensorDataset) -> Rows:
+    """Return the rows of a dataset that only indexes tensors, without reading each or copying them."""
+    return Rows(build_fields(_drop_text(samples.tensors), of_torch=True))
 
 
 def _collate_alone(loader: DataLoader[Any], sample: Any) -> dict[str, Array]:
