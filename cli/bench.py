@@ -191,7 +191,13 @@ def finetune(quick: bool, as_json: bool, **options: Any) -> None:
 
 @command.command()
 @bench_options
-@click.option("--only", default="", metavar="WORD", help="Run only calls whose name contains WORD, such as SFT or CNN.")
+@click.option(
+    "--only",
+    default="",
+    metavar="WORD",
+    help="Run only calls whose name contains WORD, such as SFT or CNN. "
+    "The word growth trains, scores, certifies and verifies at two sizes instead.",
+)
 def calls(quick: bool, as_json: bool, only: str) -> None:
     """Time whole local calls against PyTorch: CPU time, peak memory, and the time until the first update.
 

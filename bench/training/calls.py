@@ -17,11 +17,12 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 from solvent.bench.report import Progress, Report, Table
-from solvent.bench.training import call_scripts
+from solvent.bench.training import call_growth, call_scripts
 from solvent.bench.training.call_scripts import PYTORCH, SMOLLM, SOLVENT, Workload
 from solvent.bench.training.roles import ONE_THREAD, BenchFailed, Case, require_libraries
 
 SIDES = (PYTORCH, SOLVENT)
+GROWTH = "growth"
 QUICK_BATCHES = 2
 CALCULATED_BATCHES = 100
 LIBRARIES = {
@@ -70,7 +71,9 @@ ROWS = (
 
 
 def run(quick: bool, progress: Progress, only: str = "") -> Report:
-    """Measure the rows whose name contains ``only``."""
+    """Measure the rows whose name contains ``only``, or with `GROWTH`, how calls grow with their jobs."""
+    if only.lower() == GROWTH:
+        return call_growth.run(quick, progress)
     results = []
     for row in select_rows(only):
         calls = []

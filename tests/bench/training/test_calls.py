@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.bench.report import silent
-from solvent.bench.training import call_scripts, calls
+from solvent.bench.training import call_growth, call_scripts, calls
 from solvent.bench.training.roles import BenchFailed
 from solvent.cli.bench import command
 from tests.bench.reports import require_document
@@ -55,3 +55,14 @@ def test_both_sides_of_a_call_train_alike_in_their_own_processes():
     for side in calls.SIDES:
         assert 0 < call[side]["first_update_seconds"] <= call[side]["cpu_seconds"]
         assert call[side]["peak_bytes"] > 10**8
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_every_call_of_a_growing_job_runs_at_two_sizes(monkeypatch):
+    monkeypatch.setattr(call_growth, "JOBS", call_growth.JOBS[:1])
+    report = calls.run(True, silent, only="growth")
+    (job,) = require_document(report, "calls")["growth"]
+    assert job["sizes"] == [1000, 10_000]
+    assert {"solvent.train", "verify --replay all --task", "diff, of other rows"} < job["calls"].keys()
+    assert all(usage["cpu_seconds"] > 0 and usage["peak_bytes"] for pair in job["calls"].values() for usage in pair)
