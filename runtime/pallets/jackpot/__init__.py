@@ -39,7 +39,7 @@ betting  refuted  the verifier misses its deadline; it is slashed and replaced, 
 exposed  refuted  it has lost a dispute; it is slashed and replaced, and those who refuted it share
 exposed  exposed  the error was forced, so the claim is new, and gets a challenge window of its own
 exposed  stood    otherwise; those who found a forced error share the jackpot
-any      cleared  the proof has ended; the bonds of the remaining bets are refunded
+any      cleared  the proof has ended, or the stake was unlocked; the remaining bets are refunded
 =======  =======  ===================================================================================
 
 =========================================================  ===========================================

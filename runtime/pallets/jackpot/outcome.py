@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from solvent.runtime.codec import replace
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Reason, Verdict
@@ -44,8 +46,11 @@ def process_rounds(ctx: Context) -> None:
         ctx.consume(CALLS["jackpot.look"])
         board = proofs.AUDITS.get(ctx.state, item.task)
         if board is None or board.attempt != item.attempt or not proofs.is_live(board):
-            _refund_bets(ctx, item.task, item.attempt, audits=item.place)
-        elif board.phase == REVEALING and _is_decided(ctx, item.task, board):
+            _refund_bets(ctx, item.task, item.attempt, range(item.place))
+        elif board.phase != REVEALING:  # a verifier whose stake was unlocked (`proofs.overdue`) answers no bet
+            proven = [index for index, audit in enumerate(board.audits) if audit.proven]
+            _refund_bets(ctx, item.task, item.attempt, proven)
+        elif _is_decided(ctx, item.task, board):
             ctx.consume(CALLS["jackpot.deadline"] + CALLS["jackpot.deadline.audit"] * len(unproven(board)))
             _conclude(ctx, item.task, board)
 
@@ -172,9 +177,9 @@ def add_week_to_bets(state: State) -> None:
             proofs.REVELATIONS.schedule(state, end, check)
 
 
-def _refund_bets(ctx: Context, task_id: bytes, attempt: int, audits: int) -> None:
-    """Refund whistleblowers' bonds for the witnesses of a proof that is void or settled."""
-    for index in range(audits):
+def _refund_bets(ctx: Context, task_id: bytes, attempt: int, places: Iterable[int]) -> None:
+    """Refund whistleblowers' bonds for the witnesses of these audits, whose bets will never be decided."""
+    for index in places:
         key = RoundKey(task=task_id, attempt=attempt, place=index)
         betting = ROUNDS.get(ctx.state, key)
         if betting is None:

@@ -41,7 +41,7 @@ def resume_searches(ctx: Context) -> None:
         ctx.consume(CALLS["proofs.deadline"])
         _note_absent(ctx, task_id, board)
         task = tasks.require_task(ctx.state, task_id)
-        # Commitments and bets are heard first, since they need the window's end.
+        # Commitments are heard first, since they need the window's end. Bets wait for the next window.
         is_open = board.phase == AUDITS_RUN or (board.phase == WINDOW and not board.commitments)
         if is_open and lacks_verifiers(ctx.state, task_id, task, board) and not is_doomed(ctx.state, task_id, task):
             start_search(ctx, task_id, board)

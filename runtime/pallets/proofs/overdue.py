@@ -6,7 +6,7 @@ Nothing settles unaudited, and a refund would give the model away. So a task can
   A private task also pays its solver then, since its submitter chose the verifiers and the keys. The week begins
   again if a verifier is slashed.
 - That of a verifier that has passed is unlocked a week after its verdict. Its pass still counts, and is paid at
-  settlement. Its witness takes no bets, which could win nothing.
+  settlement. Its witness takes no bets, which could win nothing, and earlier ones are refunded.
 - After `UNAUDITED_DAYS`, the task's data and demanded states are released, with the bonds and the room of those who
   keep them. A later verifier needs the data from the submitter or the solver.
 
@@ -21,7 +21,16 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups, system, tasks, workers
 from solvent.runtime.pallets.proofs.debts import count_delay
 from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, search_of
-from solvent.runtime.pallets.proofs.storage import DRAWN, PALLET, PASSED, PLACED_STATES, UNDECIDED, Board
+from solvent.runtime.pallets.proofs.storage import (
+    DRAWN,
+    PALLET,
+    PASSED,
+    PLACED_STATES,
+    REVELATIONS,
+    UNDECIDED,
+    Appointment,
+    Board,
+)
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.parameters import Parameters, day_blocks, week_blocks
 from solvent.runtime.state import Map, State
@@ -76,6 +85,8 @@ def release_stakes(ctx: Context, task_id: bytes, task: Task, board: Board) -> Bo
         if is_due and workers.locked(ctx.state, audit.verifier, task_id):
             _unstake(ctx, task_id, audit.verifier, workers.VERIFIER)
             audits[place] = replace(audit, proven=True)
+            refund = Appointment(task=task_id, attempt=board.attempt, place=len(audits), status=board.phase)
+            REVELATIONS.schedule(ctx.state, ctx.clock, refund)
     return replace(board, audits=tuple(audits))
 
 

@@ -13,7 +13,7 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.ml.submitter.tasks.accusations import advise_on_accusation, find_accusation
 from solvent.ml.workers.outage.obligations import list_obligations
-from solvent.runtime.pallets import blobs, disputes, proofs, system
+from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, workers
 from solvent.runtime.pallets.tasks.duties import MISSED_MOVE
 from solvent.runtime.parameters import TOKEN
 
@@ -399,6 +399,24 @@ def test_the_upgrade_gives_a_verifier_a_week_to_answer_a_bet() -> None:
         homes.wait(20)
         homes.switch_off(WEEK, SOLVER, VERIFIER)
         assert not homes.run_to_status(task, "settled").slashes
+        homes.check()
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_a_bet_on_a_proof_that_goes_back_to_the_search_is_refunded_with_its_verifiers_stake() -> None:
+    with Homes(7) as homes:
+        homes.verifier(SECOND, bond=BOND)
+        homes.wait(5)
+        task = homes.submit(SUBMITTER, SMALL._replace(verifiers=2))
+        homes.run_to_status(task, "training")
+        homes.set_conduct(VERIFIER, offline=True)
+        homes.run(lambda: homes.board(task) and homes.board(task).phase == "window")
+        assert homes.chain.step([(STRANGER, homes.rules.jackpot.Commit(task, account(SECOND), bytes(32)))])[0].ok
+        upgrade(homes)
+        homes.switch_off(WEEK + DAY, SOLVER, VERIFIER, SECOND)
+        assert (homes.board(task).phase, workers.locked(homes.state, account(SECOND), task)) == ("searching", 0)
+        assert balances.ACCOUNTS.get(homes.state, account(STRANGER)).held == 0
         homes.check()
 
 
