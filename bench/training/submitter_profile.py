@@ -41,7 +41,7 @@ ACTIVITIES = {
     "solvent.ml.capture.trace.tracer:_trace": TRACING,
     "solvent.ml.capture.validate.reference_loop:_run_loop": PYTORCH_UPDATES,
     "solvent.ml.exact.executor:Executor.advance": PROGRAM_UPDATES,
-    "solvent.ml.capture.validate.comparison:_copy": STATES,
+    "solvent.ml.capture.validate.kept_states:keep_state": STATES,
     "solvent.ml.capture.validate.comparison:Reference.measure": STATES,
     "solvent.ml.capture.validate.samples:check_samples": TRIALS,
     "solvent.ml.capture.validate.comparison:validate_static_on_trial": TRIALS,

@@ -24,7 +24,8 @@ from solvent.ml.capture.optim.accumulation import without_accumulation
 from solvent.ml.capture.trace.half_weights import Halves
 from solvent.ml.capture.trace.standard_step import CapturedTask
 from solvent.ml.capture.user_step.eager import Batch, Trainable
-from solvent.ml.capture.validate.comparison import State, run_program
+from solvent.ml.capture.validate.closeness import State
+from solvent.ml.capture.validate.comparison import run_program
 from solvent.ml.progress import stage
 from solvent.ml.training.datasets.data import Dataset
 from solvent.ml.training.precision.int8_programs import choose_matmuls, convert_program, find_linear_layers

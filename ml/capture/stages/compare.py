@@ -18,7 +18,8 @@ from solvent.ml.capture.stages.trace import trace_whole_step
 from solvent.ml.capture.trace.half_weights import formats_of
 from solvent.ml.capture.trace.standard_step import NO_EVALUATION, CapturedTask
 from solvent.ml.capture.user_step.objective import ObjectiveError
-from solvent.ml.capture.validate.comparison import Compared, DifferentTraining, compare_training, comparing_once
+from solvent.ml.capture.validate.comparison import Compared, DifferentTraining, compare_training
+from solvent.ml.capture.validate.comparison_cache import comparing_once
 from solvent.ml.capture.validate.diagnosis import UNKNOWN_CAUSE
 from solvent.ml.capture.validate.reference_loop import compare_recording
 from solvent.ml.capture.validate.reference_step import ReferenceStep

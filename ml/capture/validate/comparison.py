@@ -3,40 +3,33 @@
 Both run a few steps from the same weights, with the same batches and random numbers. PyTorch's side is the user's
 model on the user's data (`reference_step`), or for a recording the user's own loop (`reference_loop`). To calibrate
 rounding noise, PyTorch trains again with gradients from weights perturbed by one rounding error. The program may differ
-by `MARGIN` times the resulting drift.
+by `MARGIN` times the resulting drift. Where such a run is expensive (`budget`), it is left out if both sides are close
+anyway (`closeness`).
 
 ::
 
     SolventError
     └── DifferentTraining    the program does not match PyTorch, or PyTorch cannot train the model at all
-
-For each file the latest comparison is cached, so that pricing a task and then submitting it compares once. The key is a
-digest of the programs, their inputs, and every Python file that is loaded.
 """
 
 from __future__ import annotations
 
-import hashlib
 import math
-import os
-import sys
 import warnings
+from collections import ChainMap
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from dataclasses import replace as replace_fields
 from functools import cache, cached_property, partial
-from itertools import count, islice, starmap
-from pathlib import Path
-from typing import NamedTuple
+from itertools import count, islice
+from typing import NamedTuple, cast
 
 import numpy as np
 import torch
 from torch import Tensor
 
 from solvent.formats.half_precision import join_name
-from solvent.machine.atomic_files import write_atomically
-from solvent.machine.directories import data_path
 from solvent.machine.resources import MAX_THREADS, count_cores
 from solvent.ml.capture.host.allocator import release_memory
 from solvent.ml.capture.init.lazy_weights import (
@@ -48,60 +41,46 @@ from solvent.ml.capture.trace.standard_step import KEY, CapturedTask
 from solvent.ml.capture.trace.tracer import TORCH_DTYPES
 from solvent.ml.capture.user_step.eager import Batch, Draws, Trainable, restoring_state
 from solvent.ml.capture.user_step.modes import keeping_modes, training_mode
+from solvent.ml.capture.validate.budget import FEWEST_UPDATES, Budget
+from solvent.ml.capture.validate.closeness import (
+    FLOOR,
+    SMALLEST,
+    State,
+    find_moved_by_rounding,
+    is_close,
+    is_near,
+    measure_distance,
+    measure_sizes,
+)
 from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
+from solvent.ml.capture.validate.kept_states import keep_state
 from solvent.ml.capture.validate.offloading import measure_spare_memory
 from solvent.ml.capture.validate.reference_step import ReferenceStep
 from solvent.ml.capture.validate.samples import list_trials, take_trial
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.progress import Advance, stage
-from solvent.ml.training.bundle import BundleRecord, hash_weights
 from solvent.ml.training.datasets.data import Dataset
-from solvent.ml.training.hashing import join_roots
 from solvent.ml.training.job import standalone_job
-from solvent.ml.training.large_arrays import allocate_array
 from solvent.ml.training.precision.half_programs import narrow_program
 from solvent.ml.training.tensors import widen_tensor
 from solvent.ml.training.weights.start_weights import find_untouched
-from solvent.runtime.codec import encode, replace
+from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.gas import step_time
 from solvent.runtime.vm.program import Named, Program
 from solvent.runtime.vm.schedule import Schedule, compute_schedule, prefers_recomputation
 
-FIRST_STEPS, STEPS_AT_THE_TOP = 3, 2
-"""How many steps are compared from the start, and at the schedule's highest rate."""
-LONG_STEP = 2e10
-"""Scalar operations of a step above which only one of each is compared."""
 MARGIN = 16.0
 """A correct program differs by up to 1.6 times PyTorch's drift from one rounding of the weights."""
-FLOOR = 1e-5
-"""The error from summation order that is independent of the weights, relative to a tensor's largest element."""
-SMALLEST = 1e-2
-"""The smallest scale at which weights are compared: many start as zeros."""
-LOOKS = (1, 4, 16, 64, 64, 256, 256, 1024, 1024, 1024)
+LOOKS = (1024, 1, 4, 16, 64, 256)
 """The perturbations, in rounding errors, that are tried in turn until a difference is explained.
 
-The first usually suffices. The others catch values so close to a kink, as in ReLU, that they fall on either side.
+Any of them may explain it, so the largest comes first. It nearly always suffices, also for values so close to a kink,
+as in ReLU, that they fall on either side. The others are further samples of what is only noise.
 """
 
-NEAR = {"loss": 1e-5, "model": 1e-2, "": 1e-3}
-"""For long updates, the differences of the loss, a weight's change and optimizer state that need no perturbed run.
-
-Adam turns the rounding of a gradient near 0 into a whole step, so weights differ more than gradients. Each long update
-therefore starts from PyTorch's weights: or such steps would change the next update's gradients.
-"""
-
-ROUNDING = 2.0**-24
-"""A bias's gradient up to this share of the model's largest counts as rounding, as that of attention's keys does."""
-ROUNDING_STEP = 0.05
-"""Adam's epsilon keeps the step of such a bias below this share of an ordinary one. A larger step is compared."""
-
-CHUNK = 2**17
-"""The elements that are compared at a time, so that temporary tensors stay in the CPU's cache."""
-
-State = Mapping[str, Tensor]
 Observe = Callable[[State], None]
 OnBatch = Callable[[], None]
 """Is called before each batch of a run, to report progress."""
@@ -145,8 +124,7 @@ class ComparedTrainings:
     """Trains with weights that are perturbed by so many rounding errors."""
     program: Callable[[Collection[str], Sequence[State], Observe, OnBatch], None]
     """Shows the tensors with these names. After each update, it takes the weights of that update's state, if any."""
-    is_long: bool
-    """Whether an update takes so long that a small difference is accepted without a perturbed run."""
+    budget: Budget
 
 
 @dataclass
@@ -160,7 +138,7 @@ class Reference:
         """The differences that need no drift to explain them, for the steps before PyTorch's own training breaks."""
         floors = []
         for state in self.states:
-            sizes = _sizes(state)
+            sizes = measure_sizes(state)
             if not np.isfinite([size for name, size in sizes.items() if name != "loss"]).all():  # NaN without labels
                 break
             floors.append({name: FLOOR * size for name, size in sizes.items()})
@@ -177,11 +155,12 @@ class Reference:
         self,
         run: Callable[[Observe, OnBatch], None],
         what: str,
-        also: Callable[[State, State], None] | None = None,
+        also: Callable[[State, State, Mapping[str, float]], None] | None = None,
         names: Sequence[Collection[str]] | None = None,
     ) -> Distances:
         """How far another training of the same steps is from this one. ``what`` names it in progress reports.
 
+        :param also: gets both states of each step, and their distances.
         :param names: for each step, the tensors to measure; by default all.
         """
         distances: Distances = []
@@ -191,9 +170,11 @@ class Reference:
             measured = wanted if names is None else names[len(distances)]
             # The capture's modes are for the user's code, and would only slow this down.
             with torch._C.DisableTorchFunction():
-                distances.append({name: _distance(wanted[name], actual[name]) for name in measured if name in actual})
+                distances.append(
+                    {name: measure_distance(wanted[name], actual[name]) for name in measured if name in actual}
+                )
                 if also:
-                    also(wanted, actual)
+                    also(wanted, actual, distances[-1])
             advance(len(distances))
 
         with stage(f"comparing {what} with PyTorch", len(self.states), "steps") as advance:
@@ -205,25 +186,6 @@ def _build_batch_counter(advance: Advance, finished_updates: Sized) -> OnBatch:
     """Return a function that reports a run's next batch. An update that accumulates gradients may take minutes."""
     numbers = count(1)
     return lambda: advance(len(finished_updates), f"batch {next(numbers)}")
-
-
-def _distance(first: Tensor, other: Tensor) -> float:
-    """Return the largest difference of an element; infinite where only one of them is a number."""
-    if first.dtype == other.dtype == torch.float32 and first.numel():
-        largest = [_largest_element(chunk) for chunk in _subtract(first, other)]
-        if all(map(math.isfinite, largest)):  # as nearly always, and soon found
-            return max(largest)
-    if torch.equal(first, other):
-        return 0.0
-    apart = (first.double() - other.double()).abs()
-    apart[(first == other) | (first.isnan() & other.isnan())] = 0.0
-    return float(apart.nan_to_num(nan=float("inf")).max())
-
-
-def _largest_element(tensor: Tensor) -> float:
-    """Return the largest absolute value, found without another tensor of that size; NaN where there is one."""
-    least, most = tensor.aminmax()
-    return max(-float(least), float(most))
 
 
 def compare_training(
@@ -238,18 +200,18 @@ def compare_training(
     The program reads the weights ``halves`` in half precision, as it will on the network. PyTorch trains as
     ``reference_step``, unless that fails without Solvent's conversions.
     """
-    course = _choose_steps(captured, training, data)
-    is_long = step_time(check_program(captured.train)) > LONG_STEP
+    budget = Budget(step_time(check_program(captured.train)), len(captured.scalars))
+    course = _choose_steps(captured, training, data, budget)
     steps = [(step, batch, True) for step, batch in zip(course.steps, course.batches, strict=True)]
     program = partial(run_program, captured.running_only(course.steps), training, steps, halves or {})
 
     def compare(plain: Trainable, batches: Sequence[Batch]) -> str | None:
         pytorch = partial(_by_pytorch, plain, replace_fields(course, batches=batches))
-        return find_difference(ComparedTrainings(training, captured, len(steps), pytorch, program, is_long), validate)
+        return find_difference(ComparedTrainings(training, captured, len(steps), pytorch, program, budget), validate)
 
     @cache
     def validate() -> None:
-        if is_long:
+        if budget.is_long:
             return validate_static_on_trial(training, Dataset(dict(course.batches[0]), data.types))
         return validate_static(training, course.batches[0], course.draws[0])
 
@@ -323,112 +285,64 @@ def _agrees_away_from_zero(sides: ComparedTrainings, name: str) -> bool:
 def _find_unexplained(sides: ComparedTrainings, validate: Callable[[], None]) -> Difference | None:
     reference = _record(sides, find_untouched(check_program(sides.captured.train)))
     validate()
-    if sides.is_long:
-        release_memory()
-    near = list[bool]()
-    moved_by_rounding = list[set[str]]()
-    initial = sides.training.state()
-    starts = [initial, *({**initial, **state} for state in reference.states)]  # a state omits what is unwritten
-
-    def note_near(wanted: State, actual: State) -> None:
-        start = starts[len(near)]
-        near.append(sides.is_long and all(near) and _is_near(start, wanted, actual))
-        is_needed = sides.is_long and not near[-1]
-        moved_by_rounding.append(_find_moved_by_rounding(start, wanted, actual) if is_needed else set())
-
-    program = partial(sides.program, reference.states[-1], reference.states[:-1] if sides.is_long else ())
-    ours = reference.measure(program, "the program", note_near)
-    if all(near):
+    ours = _measure_program(sides, reference)
+    if not any(ours):
         return None
 
-    ours = reference.select_beyond_floor(ours)
-    if all(names.issuperset(beyond) for names, beyond in zip(moved_by_rounding, ours, strict=True)):
-        return None
     drift = [dict.fromkeys(distances, 0.0) for distances in ours]
-    difference = _first_difference(reference, ours, drift)
+    difference = None
     enough = 0.0
     run_numbers = count(1)
     for roundings in LOOKS:
-        if difference is not None and roundings >= enough:  # fewer would explain nothing more
-            what = f"perturbed run {next(run_numbers)} of at most {len(LOOKS)}"
-            with _running(sides.training):
-                nudged = reference.measure(partial(sides.pytorch, roundings), what, names=ours)
-            drift = [_largest(*both) for both in zip(drift, nudged, strict=True)]
-            difference = _first_difference(reference, ours, drift)
-            enough = min(roundings * difference.excess, LOOKS[-1]) if difference else 0.0
+        if roundings < enough:  # it would explain nothing more
+            continue
+        what = f"perturbed run {next(run_numbers)} of at most {len(LOOKS)}"
+        with _running(sides.training):
+            nudged = reference.measure(partial(sides.pytorch, roundings), what, names=ours)
+        drift = [_largest(*both) for both in zip(drift, nudged, strict=True)]
+        difference = _first_difference(reference, ours, drift)
+        if difference is None:
+            break
+        enough = 0.0 if roundings == max(LOOKS) else roundings * difference.excess
     return difference
 
 
-def _is_near(start: State, wanted: State, actual: State) -> bool:
-    """Return whether every tensor is near. Mixing this with `FLOOR` by tensor would pass what neither test does."""
-    # What is not near is usually small, such as a key bias, whose gradient is only rounding.
-    smallest_first = sorted(wanted, key=lambda name: wanted[name].numel())
-    return all(_has_changed_alike(name, start, wanted, actual) for name in smallest_first if name in actual)
+def _measure_program(sides: ComparedTrainings, reference: Reference) -> Distances:
+    """Run the program, and return the distances that only a perturbed run can explain.
 
-
-def _find_moved_by_rounding(start: State, wanted: State, actual: State) -> set[str]:
-    """Return the vectors, such as biases, that are near, and whose gradient is only rounding on both sides.
-
-    Adam makes steps of that rounding, which may exceed `FLOOR`. A perturbed run would only show that they are noise.
-    Matrices are left out: behind a small layer scale, their real gradient can be as small.
+    Unless such a run is free, each update starts from PyTorch's weights, so that its distances are its own rounding.
     """
-    moments = {f"model.{name.removeprefix('mean.')}": name for name in wanted if name.startswith("mean.")}
-    moments = {name: mean for name, mean in moments.items() if name in wanted and mean in actual}
-    sizes = {name: _largest_element(wanted[mean]) for name, mean in moments.items() if wanted[mean].numel()}
-    if not sizes:
-        return set()
-    steepest = max(sizes, key=sizes.__getitem__)
-    gradient_limit = ROUNDING * sizes[steepest]
-    step_limit = ROUNDING_STEP * _distance(wanted[steepest], start[steepest])
-    return {
-        name
-        for name, size in sizes.items()
-        if wanted[name].ndim == 1
-        and size <= gradient_limit
-        and _largest_element(actual[moments[name]]) <= gradient_limit
-        and _distance(wanted[name], start[name]) <= step_limit
-        and _has_changed_alike(name, start, wanted, actual)
-    }
+    if sides.budget.is_free:
+        distances = reference.measure(partial(sides.program, reference.states[-1], ()), "the program")
+        return reference.select_beyond_floor(distances)
 
+    release_memory()
+    initial = sides.training.state()
+    starts = [initial, *reference.states]
+    near = list[bool]()
+    rounded = list[set[str]]()
 
-def _has_changed_alike(name: str, start: State, wanted: State, actual: State) -> bool:
-    """Return whether a tensor is within `NEAR` of its change in PyTorch, by the Euclidean norm.
+    def note_rounding(wanted: State, actual: State, distances: Mapping[str, float]) -> None:
+        step = len(near)
+        start = ChainMap(cast("dict[str, Tensor]", starts[step]), initial)  # a state omits what is unwritten
+        near.append(sides.budget.is_long and all(near) and is_near(start, wanted, actual))
+        is_last = len(near) == sides.count
+        if (is_last and all(near)) or step >= len(reference.floors):
+            return
+        floors = reference.floors[step]
+        beyond = (name for name, distance in distances.items() if distance > floors[name])
+        close = {name for name in beyond if is_close(name, start, wanted, actual, floors[name])}
+        rounded.append(close | find_moved_by_rounding(start, wanted, actual))
 
-    Where rounding decides an element of Adam's first moment, the weight may have taken its step in either direction.
-    """
-    kind, _, own = name.partition(".")
-    tensor = wanted[name]
-    change = _subtract(tensor, start[name]) if kind == "model" else (piece.float() for (piece,) in _split(tensor))
-    allowed = NEAR.get(kind, NEAR[""]) * _norm(change)
-    if _norm(_subtract(tensor, actual[name])) <= allowed:
-        return True
-    mean = f"mean.{own}"
-    if kind != "model" or mean not in wanted or mean not in actual:
-        return False
-    largest_step = _distance(tensor, start[name])
-
-    def unexplained(weight: Tensor, our_weight: Tensor, moment: Tensor, our_moment: Tensor) -> Tensor:
-        apart = (weight.float() - our_weight.float()).abs_()
-        is_rounding = (moment - our_moment).abs_() > NEAR[kind] * moment.abs()
-        return apart.masked_fill_(is_rounding & (apart <= 2 * largest_step), 0)
-
-    return _norm(starmap(unexplained, _split(tensor, actual[name], wanted[mean], actual[mean]))) <= allowed
-
-
-def _split(*tensors: Tensor) -> Iterator[tuple[Tensor, ...]]:
-    """Yield the same `CHUNK` elements of tensors of one shape."""
-    flat = tuple(tensor.detach().reshape(-1) for tensor in tensors)
-    if all(tensor.numel() <= CHUNK for tensor in flat):  # as with adapters, where splitting would take most of the time
-        return iter([flat])
-    return zip(*(torch.split(tensor, CHUNK) for tensor in flat), strict=True)
-
-
-def _subtract(first: Tensor, other: Tensor) -> Iterator[Tensor]:
-    return (ours.float() - theirs.float() for ours, theirs in _split(first, other))
-
-
-def _norm(chunks: Iterable[Tensor]) -> float:
-    return math.hypot(*(float(chunk.norm()) for chunk in chunks))
+    program = partial(sides.program, reference.states[-1], reference.states[:-1])
+    distances = reference.measure(program, "the program", note_rounding)
+    if all(near):
+        return []
+    ours = reference.select_beyond_floor(distances)
+    for beyond, names in zip(ours, rounded, strict=False):
+        for name in names:
+            beyond.pop(name, None)
+    return ours
 
 
 class CapturedTensorsLeaked(Exception):
@@ -438,28 +352,21 @@ class CapturedTensorsLeaked(Exception):
 def _record(sides: ComparedTrainings, frozen: Collection[str]) -> Reference:
     """PyTorch's own training. Raises `PyTorchFails` where it fails, or warns of a target of another shape.
 
-    A lazy weight that is ``frozen`` in the program, and that PyTorch has not written either, needs no comparison.
-    Nor do such bytes, as the codes of 4-bit weights are.
+    A tensor that is ``frozen`` in the program, and that PyTorch has not changed either, needs no comparison.
     """
     reference = Reference()
-    spare_per_state = measure_spare_memory() // sides.count
 
     def is_unwritten(name: str, tensor: Tensor) -> bool:
         if name not in frozen or any(name in state for state in reference.states):
             return False
-        if tensor.dtype == torch.uint8 and (original := running.originals.get(name.removeprefix("model."))) is not None:
-            return torch.equal(tensor, original)
-        return find_stored(tensor) is not None
+        if find_stored(tensor) is not None:
+            return True
+        original = running.originals.get(name.removeprefix("model."))
+        return original is not None and torch.equal(tensor, original)
 
     def observe(state: State) -> None:
         changed = {name: tensor for name, tensor in state.items() if not is_unwritten(name, tensor)}
-        is_last = len(reference.states) + 1 == sides.count
-        if is_last and sum(tensor.nbytes for tensor in changed.values()) <= spare_per_state:
-            # `restoring_state` overwrites the model, but gives the optimizer other tensors. So these need no copy.
-            weights = {name: tensor for name, tensor in changed.items() if name.startswith("model.")}
-            reference.states.append(changed | _copy(weights, spare_per_state))
-        else:
-            reference.states.append(_copy(changed, spare_per_state))
+        reference.states.append(keep_state(changed, sides.count))
         advance(len(reference.states))
 
     with stage("running PyTorch for comparison", sides.count, "steps") as advance, _running(sides.training) as running:
@@ -477,19 +384,6 @@ def _record(sides: ComparedTrainings, frozen: Collection[str]) -> Reference:
                 f"the loss broadcasts every output against every target: {sizes}; give both the same shape"
             )
     return reference
-
-
-def _copy(state: Mapping[str, Tensor], spare_bytes: int) -> dict[str, Tensor]:
-    """Copy a state, to disk if it is large and exceeds ``spare_bytes``: several states of a model may fill memory."""
-    size = sum(-(-tensor.nbytes // 8) * 8 for tensor in state.values())
-    allocate = np.empty if size <= spare_bytes else allocate_array
-    room = torch.from_numpy(allocate((size,), np.uint8))
-    copies = dict[str, Tensor]()
-    start = 0
-    for name, tensor in state.items():
-        copies[name] = room[start : start + tensor.nbytes].view(tensor.dtype).view(tensor.shape).copy_(tensor)
-        start += -(-tensor.nbytes // 8) * 8
-    return copies
 
 
 def _largest(first: Mapping[str, float], other: Mapping[str, float]) -> dict[str, float]:
@@ -513,19 +407,6 @@ def _first_difference(reference: Reference, ours: Distances, drift: Distances) -
                 what = f"after step {number}, {name.removeprefix('model.')} is off by {distance:.2g}"
                 return Difference(what, distance / explained if explained else math.inf, name)
     return None
-
-
-def _sizes(state: Mapping[str, Tensor]) -> dict[str, float]:
-    """Return the scale of each tensor's differences: its largest element.
-
-    Optimizer state uses the largest over all parameters, since some gradients are zero except for rounding.
-    """
-    sizes = {name: _largest_element(tensor) if tensor.numel() else 0.0 for name, tensor in state.items()}
-    groups: dict[str, float] = {}
-    for name, size in sizes.items():
-        groups[name.partition(".")[0]] = max(size, groups.get(name.partition(".")[0], 0.0))
-    own = {name: max(size, SMALLEST) for name, size in sizes.items() if name.startswith("model.")}
-    return {name: groups[name.partition(".")[0]] for name in sizes} | own
 
 
 # -- Both sides -------------------------------------------------------------------------------------------------------
@@ -589,11 +470,8 @@ def run_program(  # noqa: PLR0913 - what to run, and the arguments of `ComparedT
         state = {name: torch.from_numpy(np.require(array, requirements="W")) for name, array in widened}
         observe({"loss": torch.from_numpy(metrics["loss"]), **state})
         if theirs := next(following, None):
-            weights = {
-                name: tensor.numpy()
-                for name, tensor in theirs.items()
-                if name.startswith("model.") and tensor.dtype == torch.float32
-            }
+            own = {name: theirs[name] for name in theirs if name.startswith("model.")}
+            weights = {name: tensor.numpy() for name, tensor in own.items() if tensor.dtype == torch.float32}
             executor.load({name: weights.get(name, after[name]) for name, _, _ in checked.start_state})
 
 
@@ -628,12 +506,13 @@ def _running(training: Trainable) -> Iterator[_Running]:
             yield _Running(originals, warned)
 
 
-def _choose_steps(captured: CapturedTask, training: Trainable, data: Dataset) -> ComparisonInputs:
+def _choose_steps(captured: CapturedTask, training: Trainable, data: Dataset, budget: Budget) -> ComparisonInputs:
     """Return the first steps, and those at the highest rate."""
     total = len(captured.scalars)
-    checked = check_program(captured.train)
-    first, top = (1, 1) if step_time(checked) > LONG_STEP else (FIRST_STEPS, STEPS_AT_THE_TOP)
     rates = [0.0] * total if training.rates is None else [np.max(row) for row in training.rates]
+    compared = max(budget.count_first(starts_at_zero=training.rates is not None and not rates[0]), FEWEST_UPDATES)
+    top = compared // 2
+    first = compared - top
     highest = int(np.argmax(rates))
     wanted = {*range(first), *range(highest, highest + top)}
     spare = (step for step in range(first, first + 2 * top) if step not in wanted)  # the highest rate may be the first
@@ -684,39 +563,3 @@ class Compared(NamedTuple):
     """Whether PyTorch ran the loop over the recorded batches, not only single steps."""
     missed: Sequence[int] = ()
     """The step programs, by index, that this loop has not reached."""
-
-
-def comparing_once(
-    record: BundleRecord,
-    scalars: bytes,
-    start: Mapping[str, np.ndarray],
-    file: str | None,
-    compare: Callable[[], Compared],
-) -> Compared:
-    """Return the result of ``compare``, cached for the user's ``file``. Notebook code is compared every time."""
-    if file is None:
-        return compare()
-    digest = hashlib.blake2b(digest_size=32)
-    for piece in (encode(record), scalars, join_roots(start, hash_weights(start)), *sorted(_loaded_files(file))):
-        digest.update(hashlib.blake2b(piece).digest())
-    latest = data_path("compared") / hashlib.blake2b(os.fsencode(Path(file).resolve()), digest_size=16).hexdigest()
-    with suppress(OSError, ValueError):
-        known, steps, is_unpadded, is_loop, note = latest.read_text("utf-8").split(" ", 4)
-        if known == digest.hexdigest():
-            return Compared(int(steps), note, bool(int(is_unpadded)), bool(int(is_loop)))
-    compared = compare()
-    with suppress(OSError):
-        entry = f"{digest.hexdigest()} {compared.steps} {compared.is_unpadded:d} {compared.is_loop:d} {compared.note}"
-        write_atomically(latest, entry.encode())
-    return compared
-
-
-def _loaded_files(file: str) -> set[bytes]:
-    """Return the user's file and those of all modules, each with its size and the time of its last change."""
-    paths = {file, *(path for module in [*sys.modules.values()] if (path := getattr(module, "__file__", None)))}
-    stamps = set()
-    for path in paths:
-        with suppress(OSError):
-            status = Path(path).stat()
-            stamps.add(f"{path} {status.st_size} {status.st_mtime_ns}".encode())
-    return stamps

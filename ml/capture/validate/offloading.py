@@ -30,10 +30,7 @@ MATMULS = (torch.ops.aten.mm.default, torch.ops.aten.addmm.default, torch.ops.at
 
 
 def measure_spare_memory() -> int:
-    """Return the bytes that the comparison may use for activations to save time, and again for copies of the state.
-
-    The user's setting can only lower them. Both are granted before either is allocated, and gradients come on top.
-    """
+    """Return the bytes of activations that the comparison may keep. The user's setting can only lower them."""
     available = available_memory()
     return min(compute_spare_memory(available), int(SHARE * available))
 

@@ -7,7 +7,7 @@ Then the same is done for later updates of each kind and for each step program, 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import chain, islice, repeat
@@ -26,11 +26,9 @@ from solvent.ml.capture.trace.standard_step import CapturedTask
 from solvent.ml.capture.user_step.eager import Trainable, Training, nudge
 from solvent.ml.capture.user_step.eager_step import suppressing_output
 from solvent.ml.capture.user_step.modes import training_mode
+from solvent.ml.capture.validate.budget import FEWEST_UPDATES, LATER_UPDATES, Budget
 from solvent.ml.capture.validate.comparison import (
-    FIRST_STEPS,
-    LONG_STEP,
     OTHERWISE,
-    STEPS_AT_THE_TOP,
     CapturedTensorsLeaked,
     Compared,
     ComparedTrainings,
@@ -64,8 +62,6 @@ MAX_OPERATIONS = 1e13
 """The scalar operations of the updates above which the loop is not run: they would take many minutes."""
 LARGEST_VALUE = 512 * 2**20
 """The bytes of one of the program's activations above which it is not run on whole batches."""
-SHARE_OF_TRAINING = 10
-"""Of long updates, at most one in so many is compared."""
 NOT_RUN = "The whole loop was not run, because {}: the comparison used single batches as they are stored."
 UNKNOWN = "the cause is unknown"
 NOT_RECORDED = (
@@ -96,8 +92,8 @@ def compare_recording(
     arranged = config.arrangement
     assert arranged is not None
     programs = captured.check_steps()
-    is_long = _measure_time(programs, arranged, [0]) > LONG_STEP
-    updates = _count_updates(training, arranged, is_long)
+    budget = Budget(_measure_time(programs, arranged, [0]), len(arranged.recording.updates))
+    updates = _count_updates(training, arranged, budget)
     trainer_loop = arranged.recording.own_loop
     if config.features is not None or config.mapped or not isinstance(training, Training):
         return Compared(0)
@@ -106,13 +102,13 @@ def compare_recording(
     try:
         loop = trainer_loop or _build_plain_loop(config, training, range(updates))
         compared = unpadded or captured
-        _compare(compared, training, data, halves, loop, range(updates), is_long, arranged)
+        _compare(compared, training, data, halves, loop, range(updates), budget, arranged)
         reached = list(range(updates))
-        later = _choose_later_updates(programs, arranged, updates, is_long)
+        later = _choose_later_updates(programs, arranged, updates, budget)
         if later:
             loop = _build_plain_loop(config, training, later)
             with suppress(PyTorchFails):  # a plain call may need Solvent's conversions, or the trainer around it
-                _compare(compared.running_only(later), training, data, halves, loop, later, is_long, arranged)
+                _compare(compared.running_only(later), training, data, halves, loop, later, budget, arranged)
                 reached += later
         missed = _list_missed(arranged, reached)
         return Compared(updates, is_unpadded=unpadded is not None, is_loop=True, missed=missed)
@@ -126,14 +122,13 @@ def compare_recording(
         return Compared(0, NOT_RUN.format("Solvent found no plain call of model and loss for these batches"))
 
 
-def _choose_later_updates(programs: StepPrograms, arranged: Arrangement, first: int, is_long: bool) -> list[int]:
+def _choose_later_updates(programs: StepPrograms, arranged: Arrangement, first: int, budget: Budget) -> list[int]:
     """Return the updates of a second comparison, which has those from number ``first`` on. None is known to differ.
 
-    They reach the programs that the first updates miss. Short updates are also compared by kind; for long ones, the
-    trials of the arrangement must do.
+    They reach the programs that the first updates miss, and the kinds of update that the budget allows.
     """
     later = set(range(first, len(arranged.recording.updates))) - arranged.inexact
-    chosen = [] if is_long or not later else [0, *choose_updates(arranged.recording, later)]
+    chosen = [] if budget.is_long or not later else _choose_kinds(arranged.recording, later, budget.updates - first)
     is_later = np.isin(arranged.steps.updates, list(later))
     for index in range(len(arranged.shapes)):
         candidates = arranged.steps.updates[is_later & (arranged.shape_of_step == index)]
@@ -142,6 +137,19 @@ def _choose_later_updates(programs: StepPrograms, arranged: Arrangement, first: 
             if _measure_time(programs, arranged, more) <= MAX_OPERATIONS:
                 chosen = more
     return sorted(chosen)
+
+
+def _choose_kinds(recording: Recording, later: Collection[int], spare: int) -> list[int]:
+    """Return up to ``spare`` updates of different kinds. For the others, the trials of the arrangement must do.
+
+    One with a short batch is never left out, since only it has the rows that fill a batch. The first update moves the
+    weights off their start, where a term of the loss may be 0.
+    """
+    kinds = choose_updates(recording, later)
+    short = [number for number in kinds if _has_short_batch(recording, [number])]
+    fewest_rows = sorted(short, key=partial(_count_fewest_rows, recording))[:1]
+    by_need = list(dict.fromkeys((*fewest_rows, *kinds, 0)))
+    return by_need[: max(spare, len(fewest_rows))]
 
 
 def _list_missed(arranged: Arrangement, numbers: Sequence[int]) -> list[int]:
@@ -156,15 +164,11 @@ def _measure_time(programs: StepPrograms, arranged: Arrangement, numbers: Sequen
     return sum(times[programs.index_at(step)] for number in numbers for step in arranged.steps.steps_of(number))
 
 
-def _count_updates(training: Trainable, arranged: Arrangement, is_long: bool) -> int:
+def _count_updates(training: Trainable, arranged: Arrangement, budget: Budget) -> int:
     """Return how many updates to compare. They reach past a warm-up's rate of 0, and end before any inexact one."""
-    total = len(arranged.recording.updates)
-    count = FIRST_STEPS + STEPS_AT_THE_TOP
-    if is_long:
-        rates = training.rates or [1.0]
-        can_afford_two = total >= 2 * SHARE_OF_TRAINING
-        count = 2 if can_afford_two or not np.any(rates[0]) else 1
-    return min(count, total, *arranged.inexact)
+    rates = training.rates or [1.0]
+    count = budget.count_first(starts_at_zero=not np.any(rates[0]), reserved=LATER_UPDATES)
+    return min(count, budget.total, *arranged.inexact)
 
 
 def _find_obstacle(programs: StepPrograms, arranged: Arrangement, updates: int) -> str:
@@ -193,7 +197,7 @@ def _compare(  # noqa: PLR0913 - both sides of the comparison, and what explains
     halves: Halves,
     loop: OwnLoop,
     numbers: Sequence[int],
-    is_long: bool,
+    budget: Budget,
     arranged: Arrangement,
 ) -> None:
     """Compare a loop that makes the updates with these ``numbers`` with the program. Raises `DifferentTraining`."""
@@ -216,23 +220,25 @@ def _compare(  # noqa: PLR0913 - both sides of the comparison, and what explains
         training,
         captured,
         updates,
-        partial(_run_loop, training, loop, updates, is_long),
+        partial(_run_loop, training, loop, updates, budget.is_long),
         partial(run_program, with_constant_rng, training, steps, halves),
-        is_long,
+        budget,
     )
     first = Dataset(dict(inputs.batch(0)), data.types)
 
     def validate() -> None:
-        if is_long:
+        if not are_first:  # once is enough
+            return
+        if budget.updates < FEWEST_UPDATES:  # a whole batch would cost another update
             validate_static_on_trial(training, first)
-        elif are_first:  # once is enough
+        else:
             validate_static(training, first.fields, ())
 
     with stage("comparing with PyTorch"):
         difference = find_difference(sides, validate)
         if difference is None:
             return
-        cause = find_cause(training, take_trial(training, first) if is_long else first.fields, ())
+        cause = find_cause(training, take_trial(training, first) if budget.is_long else first.fields, ())
     if cause.startswith(UNKNOWN):
         cause = NOT_RECORDED if are_first else NOT_FOR_ALL_BATCHES
         changes = {change for trial in arranged.trials for change in trial.changes}
@@ -248,7 +254,11 @@ def _compare(  # noqa: PLR0913 - both sides of the comparison, and what explains
 
 def _has_short_batch(recording: Recording, numbers: Sequence[int]) -> bool:
     size = max(count_rows(batch.fields) for batch in recording.batches)
-    return any(count_rows(batch.fields) < size for number in numbers for batch in recording.updates[number].batches)
+    return any(_count_fewest_rows(recording, number) < size for number in numbers)
+
+
+def _count_fewest_rows(recording: Recording, number: int) -> int:
+    return min(count_rows(batch.fields) for batch in recording.updates[number].batches)
 
 
 def _run_loop(

@@ -26,7 +26,7 @@ from solvent.ml.capture.frontends.task_file import from_settings
 from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.stages import trace as trace_stage
 from solvent.ml.capture.trace.reported_tensors import mark_reported
-from solvent.ml.capture.validate import reference_loop
+from solvent.ml.capture.validate import budget, reference_loop
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.checkpoints.metric_log import REPORT
@@ -193,7 +193,7 @@ def test_a_wrong_program_for_a_rare_shape_is_refused(
         return capture(*arguments, **keywords | ({"clip_norm": 1e-3} if keywords["batch_size"] == 3 else {}))
 
     if comparison == "long updates":
-        monkeypatch.setattr(reference_loop, "LONG_STEP", 0)
+        monkeypatch.setattr(budget, "LONG_STEP", 0)
     elif comparison == "single batches":
         monkeypatch.setattr(reference_loop, "LARGEST_VALUE", 0)
     config = describe(nn.Linear(4, 4), contrast, list_updates(*[[5]] * 6, [2], [3], [5]))

@@ -16,8 +16,9 @@ from solvent.ml.capture.graph.builder import UnsupportedOperator
 from solvent.ml.capture.optim.optimizers import UnsupportedOptimizer
 from solvent.ml.capture.user_step.eager import Training, restoring_state
 from solvent.ml.capture.user_step.objective import ObjectiveError, find_objective
-from solvent.ml.capture.validate import comparison
+from solvent.ml.capture.validate import budget, comparison
 from solvent.ml.capture.validate.comparison import DifferentTraining
+from solvent.ml.capture.validate.kept_states import keep_state
 from solvent.ml.exact.executor import Executor
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import Bundle
@@ -413,16 +414,28 @@ WITH_CODES = {
 
 
 @pytest.mark.extended
-def test_frozen_codes_are_not_copied_for_each_compared_step(tmp_path: Path) -> None:
-    with mock.patch.object(comparison, "_copy", wraps=comparison._copy) as copy:
-        assert compared(tmp_path, **WITH_CODES) == copy.call_count
+def test_frozen_tensors_are_not_copied_for_each_compared_step(tmp_path: Path) -> None:
+    with mock.patch.object(comparison, "keep_state", wraps=keep_state) as copy:
+        assert compared(tmp_path, build="model.body.requires_grad_(False)", **WITH_CODES) == copy.call_count
     copied = {name for call in copy.call_args_list for name in call.args[0]}
     assert "model.head.weight" in copied
-    assert "model.codes" not in copied
+    assert copied.isdisjoint({"model.codes", "model.body.weight"})
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("long_step", [0, comparison.LONG_STEP])
+@pytest.mark.parametrize("write", ["", "self.mask.add_(x.mean()); "], ids=["constant", "written"])
+def test_a_buffer_of_infinities_hides_no_difference(write: str, tmp_path: Path) -> None:
+    with pytest.raises(DifferentTraining, match="integers are 32-bit"):
+        compared(
+            tmp_path,
+            init="self.register_buffer('mask', torch.tensor([0.0] * 15 + [-torch.inf]))",
+            forward=f"{write}x = (x + self.mask).exp()[:, (torch.arange(16) + (x[0, 0] > 2)) * 1000000007 % 13]; "
+            "return self.head(x)",
+        )
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("long_step", [0, budget.LONG_STEP])
 def test_codes_that_only_pytorch_writes_are_a_difference(
     long_step: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -434,7 +447,7 @@ def test_codes_that_only_pytorch_writes_are_a_difference(
             training.tensors["codes"].numpy()[0] += 1
         return loss
 
-    monkeypatch.setattr(comparison, "LONG_STEP", long_step)
+    monkeypatch.setattr(budget, "LONG_STEP", long_step)
     monkeypatch.setattr(Training, "step", step_and_write)
     with pytest.raises(DifferentTraining, match="after step 2, codes is off by 1"):
         compared(tmp_path, **WITH_CODES)

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 import numpy as np
 import pytest
@@ -23,7 +22,15 @@ from solvent.ml.capture.optim.accumulation import MicroSteps
 from solvent.ml.capture.stages import trace as trace_stage
 from solvent.ml.capture.user_step import objective
 from solvent.ml.capture.user_step.eager import SuppliedRandomNumbers
-from solvent.ml.capture.validate import comparison, constant_rng, offloading, reference_loop
+from solvent.ml.capture.validate import (
+    budget,
+    closeness,
+    comparison,
+    constant_rng,
+    kept_states,
+    offloading,
+    reference_loop,
+)
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.exact.spare_memory import KEEP_VARIABLE
 from solvent.ml.samples import loaders, sources
@@ -143,8 +150,8 @@ def test_a_loader_that_never_repeats_is_compared_on_what_it_yielded(tmp_path: Pa
 def long_steps(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """Treat the model as a large one. Has the perturbation of each run of the loop."""
     runs, run = list[int](), reference_loop._run_loop
-    for module in (comparison, reference_loop):
-        monkeypatch.setattr(module, "LONG_STEP", 0)
+    monkeypatch.setattr(budget, "LONG_STEP", 0)
+    monkeypatch.setattr(kept_states, "MAX_BYTES_IN_MEMORY", 0)
     monkeypatch.setattr(offloading, "MAX_KEPT_BYTES", 0)
     monkeypatch.setattr(offloading, "KEPT_PER_TRAINED_BYTE", 0)
     monkeypatch.setenv(KEEP_VARIABLE, "0")
@@ -168,7 +175,7 @@ def test_only_a_gradient_near_zero_excuses_a_step_in_the_other_direction() -> No
     def is_near(at: int, weight: float, moment: float) -> bool:
         found = {name: one.clone() for name, one in wanted.items()}
         found["model.w"][at], found["mean.w"][at] = weight, moment
-        return comparison._is_near(start, wanted, found)
+        return closeness.is_near(start, wanted, found)
 
     assert is_near(0, 1, -1e-4)
     assert [is_near(0, 1, 1e-4), is_near(0, 2, -1e-4), is_near(1, 1, -1), is_near(1, 1, 1)] == [False] * 4
@@ -176,8 +183,8 @@ def test_only_a_gradient_near_zero_excuses_a_step_in_the_other_direction() -> No
 
 def test_a_gradient_that_is_only_rounding_excuses_no_other_tensor_from_a_perturbed_run() -> None:
     wanted = {"mean.weight": torch.ones(4), "mean.key_bias": torch.full((4,), 1e-9)}
-    actual = {"mean.weight": torch.full((4,), 1 + 50 * comparison.FLOOR), "mean.key_bias": torch.full((4,), -1e-9)}
-    assert not comparison._is_near({}, wanted, actual)
+    actual = {"mean.weight": torch.full((4,), 1 + 50 * closeness.FLOOR), "mean.key_bias": torch.full((4,), -1e-9)}
+    assert not closeness.is_near({}, wanted, actual)
 
 
 @pytest.mark.parametrize(
@@ -200,17 +207,17 @@ def test_only_a_step_of_rounding_needs_no_perturbed_run(
 
     wanted, actual = map(build_state, gradients, steps)
     start = {name: torch.zeros(shape) for name in wanted}
-    assert comparison._find_moved_by_rounding(start, wanted, actual) == ({"model.key_bias"} if is_excused else set())
+    assert closeness.find_moved_by_rounding(start, wanted, actual) == ({"model.key_bias"} if is_excused else set())
 
 
 @pytest.mark.parametrize("wrong", [1.5, float("nan"), float("inf")])
 def test_a_difference_in_the_last_chunk_is_found(wrong: float, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(comparison, "CHUNK", 4)
+    monkeypatch.setattr(closeness, "CHUNK", 4)
     wanted = torch.ones(2, 5)
     actual = wanted.clone()
     actual[-1, -1] = wrong
-    assert comparison._distance(wanted, actual) >= 0.5
-    assert not comparison._is_near({"model.w": 0 * wanted}, {"model.w": wanted}, {"model.w": actual})
+    assert closeness.measure_distance(wanted, actual) >= 0.5
+    assert not closeness.is_near({"model.w": 0 * wanted}, {"model.w": wanted}, {"model.w": actual})
 
 
 @pytest.mark.parametrize(("available", "moved_if_frozen"), [(0, 3 * 32), (4 * 32, 2 * 32)])
@@ -254,24 +261,11 @@ def test_the_program_keeps_its_activations_only_in_a_quarter_of_the_available_me
     assert [choose(4 * keeping.size - 4), choose(4 * keeping.size)] == [True, keeping]
 
 
-@pytest.mark.parametrize(("spare_bytes", "files"), [(63, 1), (64, 0)])
-def test_a_state_is_copied_to_disk_only_if_it_exceeds_the_spare_memory(
-    spare_bytes: int, files: int, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("in_memory", [0, kept_states.MAX_BYTES_IN_MEMORY])
+def test_the_last_states_moments_outlast_a_perturbed_run(
+    in_memory: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    allocate = mock.Mock(wraps=comparison.allocate_array)
-    monkeypatch.setattr(comparison, "allocate_array", allocate)
-    weight = torch.arange(16.0)
-    copy = comparison._copy({"model.w": weight}, spare_bytes)
-    weight.zero_()
-    assert copy["model.w"].tolist() == list(range(16))
-    assert allocate.call_count == files
-
-
-def test_the_last_states_moments_are_not_copied_and_outlast_a_perturbed_run(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    copy = mock.Mock(wraps=comparison._copy)
-    monkeypatch.setattr(comparison, "_copy", copy)
+    monkeypatch.setattr(kept_states, "MAX_BYTES_IN_MEMORY", in_memory)
     record = comparison._record
 
     def record_and_perturb(sides: Any, frozen: Any) -> Any:
@@ -288,7 +282,6 @@ def test_the_last_states_moments_are_not_copied_and_outlast_a_perturbed_run(
     compiler.compile_task(
         from_objects(model, None, torch.optim.Adam(model.parameters()), in_order(), steps=6), tmp_path
     )
-    assert {name.partition(".")[0] for name in copy.call_args.args[0]} == {"model"}
 
 
 def test_progress_numbers_the_perturbed_runs_and_advances_within_an_update(
@@ -299,7 +292,7 @@ def test_progress_numbers_the_perturbed_runs_and_advances_within_an_update(
     lines: list[str] = []
     with progress.reporting(lambda report: lines.append(str(report))), pytest.raises(DifferentTraining):
         compiled(tmp_path, Reader(), in_order())
-    assert "comparing perturbed run 2 of at most 10 with PyTorch: 0 of 5 steps, batch 1" in lines
+    assert "comparing perturbed run 2 of at most 6 with PyTorch: 0 of 5 steps, batch 1" in lines
 
 
 def test_a_large_models_wrong_rate_is_refused(
@@ -334,8 +327,8 @@ def test_a_dropout_mask_that_is_not_drawn_is_that_of_constant_numbers(chance: fl
 def test_only_drift_of_the_same_tensor_and_step_explains_a_distance_beyond_the_floor() -> None:
     state = {"model.w": torch.ones(2), "model.b": torch.ones(2)}
     reference = comparison.Reference([state, state, state | {"model.w": torch.full((2,), torch.nan)}])
-    within = comparison.FLOOR
-    beyond = 2 * comparison.FLOOR
+    within = closeness.FLOOR
+    beyond = 2 * closeness.FLOOR
     distances = [{"model.w": within, "model.b": within}, {"model.w": within, "model.b": beyond}, {"model.b": 1.0}]
     ours = reference.select_beyond_floor(distances)
     assert ours == [{}, {"model.b": beyond}, {}]
@@ -343,7 +336,7 @@ def test_only_drift_of_the_same_tensor_and_step_explains_a_distance_beyond_the_f
     def find(drift: float) -> Any:
         return comparison._first_difference(reference, ours, [{"model.b": 1.0}, {"model.w": 1.0, "model.b": drift}, {}])
 
-    needed = comparison.FLOOR / comparison.MARGIN
+    needed = closeness.FLOOR / comparison.MARGIN
     assert find(1.01 * needed) is None
     assert find(0.99 * needed).what.startswith("after step 2, b is off")
 
