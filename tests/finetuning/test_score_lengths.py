@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -16,8 +17,9 @@ import solvent
 from solvent.certificates.scores import name_statement, read_statement
 from solvent.certificates.validation import verify_tasks
 from solvent.ml.capture.batches import packing
+from solvent.ml.capture.evaluation import checks, programs
 from solvent.ml.capture.evaluation.compiler import choose_interval, compile_evaluation
-from solvent.ml.capture.evaluation.config import describe_evaluation
+from solvent.ml.capture.evaluation.config import CannotEvaluate, describe_evaluation
 from solvent.ml.capture.user_step.objective import IGNORED
 from solvent.ml.submitter import Request
 from solvent.ml.submitter.evaluate_call import evaluator
@@ -154,6 +156,33 @@ def test_a_model_whose_results_depend_on_the_length_keeps_one_program(habit: str
     assert (several.record == one.record) == (habit != "none")
 
 
+class Mixer(Tagger):
+    def forward(self, input_ids: Tensor) -> Tensor:
+        return super().forward(input_ids) + 1e-6 * self.tokens(input_ids[:, :1]).sum(0)
+
+
+def test_the_checks_run_the_shortest_program_that_holds_their_rows(monkeypatch: pytest.MonkeyPatch) -> None:
+    rows = make_texts([5] * 199 + [32])
+    with mock.patch.object(checks, "build_step", wraps=checks.build_step) as build:
+        solvent.evaluate(Tagger("none"), rows, batch_size=1, local=True)
+    assert build.call_args.args[0].rows.data.fields["input_ids"].shape == (200, 8)
+
+    with pytest.raises(CannotEvaluate, match="depend on the batch"):
+        solvent.evaluate(Mixer("none"), rows, batch_size=1, local=True)
+    score_batch = programs.score_batch
+    monkeypatch.setattr(programs, "score_batch", lambda scorer, logits, labels: score_batch(scorer, 2 * logits, labels))
+    with pytest.raises(CannotEvaluate, match="differs from PyTorch"):
+        solvent.evaluate(Tagger("none"), rows, batch_size=1, local=True)
+
+
+def test_a_language_model_is_bound_with_one_row_of_the_whole_length() -> None:
+    model, shapes = tiny.build_llama(), []
+    model.model.embed_tokens.register_forward_pre_hook(lambda _, inputs: shapes.append(tuple(inputs[0].shape)))
+    rows = [{"input_ids": [5] * length} for length in (7, 41, *[7] * 30)]
+    assert describe_evaluation(model, rows).rows.data.fields["input_ids"].shape == (32, 41)
+    assert [shape for shape in shapes if shape[1] > 7] == [(1, 41)]
+
+
 def count_programs(folder: str, genesis: bytes) -> dict[bytes, int]:
     scores = verify_accepting(folder, genesis).scores
     return {score.task.id: len(score.certified.get_plan(score.task.spec).programs) for score in scores}
@@ -195,11 +224,11 @@ def test_a_private_score_does_not_show_its_lengths(notebook: Notebook) -> None:
     model, rows = tiny.build_llama(), make_texts([*[7] * 12, 41])
     request = Request(readers=(to_ss58(bytes(32)),))
     assert evaluator.choose_limit(notebook.client, request).max_lengths == 1
-    for folder, options, programs in (("public", {}, 2), ("private", {"request": request}, 1)):
+    for folder, options, count in (("public", {}, 2), ("private", {"request": request}, 1)):
         score = solvent.evaluate(model, rows, batch_size=1, local=True, certify=folder, **options)
         statement = read_statement(Path(folder), name_statement(score.task, is_local=True))
         certified = verify_tasks(statement.evidence)
-        assert len(certified.get_plan(certified.last.spec).programs) == programs
+        assert len(certified.get_plan(certified.last.spec).programs) == count
 
 
 @pytest.mark.thorough

@@ -14,6 +14,7 @@ from torch import Tensor, nn
 from solvent.formats.evaluation_format import COLUMNS, KEEP, TABLE_PREFIX
 from solvent.ml.capture.evaluation.binding import CannotEvaluate, predict
 from solvent.ml.capture.evaluation.config import EvaluationConfig
+from solvent.ml.capture.evaluation.lengths import LengthPlan, cut_rows
 from solvent.ml.capture.evaluation.programs import build_step, list_batches
 from solvent.ml.capture.evaluation.reference import Results, compare_rows
 from solvent.ml.capture.user_step.eager import as_tensors
@@ -29,20 +30,29 @@ from solvent.runtime.vm.program import Program
 COMPARED_ROWS = 8
 
 
-def check_step(config: EvaluationConfig, step: Program, weights: Tensors, halves: Formats) -> int:
+def check_step(
+    config: EvaluationConfig, step: Program, weights: Tensors, halves: Formats, plan: LengthPlan | None = None
+) -> int:
     """Run a step on a few rows, and return how many were compared. Call it within `as_evaluated`.
 
+    :param plan: the task's programs, if it has several that pass `keeps_bits`. The shortest that holds the rows then
+        runs in place of ``step``.
     :raises CannotEvaluate: if the results depend on the batch, or differ from PyTorch's.
     """
     size = config.batch_size
     other_size = 3 if size == 2 else 2
     rows = _choose_rows(config, max(size, other_size))
+    cut = config
+    if plan:
+        shortest = plan.find_shortest(rows)
+        step = plan.list_task_programs()[shortest]
+        cut = cut_rows(config, plan.lengths[shortest])
     with stage("tracing another batch size"):
-        other_step = build_step(config, other_size, other_size)
+        other_step = build_step(cut, other_size, other_size)
     with stage("comparing with PyTorch"):
         results = _run_step(config, step, weights, halves, rows[:size])
         other_rows = rows[:other_size][::-1]
-        other_results = _run_step(config, other_step, weights, halves, other_rows)
+        other_results = _run_step(cut, other_step, weights, halves, other_rows)
         for row in results.keys() & other_results.keys():
             if any(results[row][name].tobytes() != other_results[row][name].tobytes() for name in results[row]):
                 raise CannotEvaluate(

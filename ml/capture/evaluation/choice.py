@@ -224,7 +224,8 @@ class _Probe:
         named = _prefer_labels(likely)
         takes_labels = wishes.loss is None and not parameters.isdisjoint(named)
         self._read = {*parameters, *(named if takes_labels else likely), *others}
-        self._data = rows.data.take(self._choose_rows(rows))
+        chosen = self._choose_rows(rows)
+        self._data = rows.take_trimmed(chosen) if is_causal(model) else rows.data.take(chosen)
         self._defaults: dict[str, Tensor | None] = {}
         self._kept_labels: set[str] = set()
 
@@ -384,6 +385,8 @@ def _list_predictions(returned: Any, rows: int, wanted: str | None) -> dict[str,
 def _is_same(first: Tensor, second: Tensor) -> bool:
     if first.shape != second.shape:
         return False
+    if first is second:  # comparing a language model's logits takes longer than computing them
+        return True
     return torch.allclose(first.float(), second.float(), rtol=1e-5, atol=1e-7, equal_nan=True)
 
 

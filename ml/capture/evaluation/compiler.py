@@ -16,6 +16,8 @@ from solvent.ml.capture.evaluation.checks import check_step
 from solvent.ml.capture.evaluation.config import CannotEvaluate, EvaluationConfig, as_evaluated
 from solvent.ml.capture.evaluation.lengths import LengthPlan, keeps_bits, trace_lengths
 from solvent.ml.capture.evaluation.programs import build_init, build_task_step, list_tensors
+from solvent.ml.capture.host.frame_stack import with_large_frame_stack
+from solvent.ml.capture.host.garbage import collecting_only_new_objects
 from solvent.ml.capture.model_folder.fresh_tensors import list_fresh_tensors
 from solvent.ml.capture.stages.hash import build_record
 from solvent.ml.capture.stages.write import write_model_files, write_provenance
@@ -52,6 +54,8 @@ def choose_interval(config: EvaluationConfig, requested: int | None = None) -> i
     return min(interval, steps)
 
 
+@collecting_only_new_objects()
+@with_large_frame_stack
 def compile_evaluation(
     config: EvaluationConfig,
     folder: Path,
@@ -78,7 +82,8 @@ def compile_evaluation(
         halves = choose_halves(captured, tensors, wrappers.halves)
         start = build_start(captured, tensors, halves)
         if plan and not trusts_lengths and not keeps_bits(config, plan, start, formats_of(halves)):
-            captured = _build_task(config, tensors, interval, None)
+            plan = None
+            captured = _build_task(config, tensors, interval, plan)
 
         # Hash.
         record = build_record(captured, data, no_rows, config.batch_size, len(captured.scalars), config.batch_size)
@@ -87,7 +92,7 @@ def compile_evaluation(
         # Compare.
         agreement = ""
         if compare and may_compare(record):
-            compared_rows = check_step(config, captured.train, start, formats_of(halves))
+            compared_rows = check_step(config, captured.train, start, formats_of(halves), plan)
             agreement = AGREES.format(compared_rows)
 
     # Write.

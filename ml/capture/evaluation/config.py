@@ -17,7 +17,7 @@ from torch import nn
 
 from solvent.certificates.texts import Text
 from solvent.formats.evaluation_format import COLUMNS, MAX_CELLS, MIN_STEPS, REGRESSION, TOKENS
-from solvent.ml.capture.evaluation.binding import NO_OUTPUTS, bind, list_outputs, try_model
+from solvent.ml.capture.evaluation.binding import NEXT_TOKENS, NO_OUTPUTS, bind, list_outputs, try_model
 from solvent.ml.capture.evaluation.binding import CannotEvaluate as CannotEvaluate
 from solvent.ml.capture.evaluation.choice import Choice, Wishes, choose
 from solvent.ml.capture.evaluation.column_order import arrange_like, describe_renamed
@@ -224,13 +224,15 @@ def _bind(model: nn.Module, rows: Rows, wishes: Wishes) -> _Binding:
 def _bind_choice(model: nn.Module, choice: Choice, preprocess: Preprocess | None) -> tuple[BoundModel, Shape]:
     """Return the model with its bound rows, and the shape of one row's outputs."""
     rows, objective = bind(model, choice.rows, choice.target, preprocess)
-    objective, returned = try_model(model, objective, rows.data.take(np.arange(2) % len(rows)))
-    outputs = find_logits(returned) if choice.output is None else list_outputs(returned)[choice.output]
-    if outputs is None or not outputs.is_floating_point():
-        raise CannotEvaluate(NO_OUTPUTS)
-    if len(outputs) != 2:
-        raise CannotEvaluate(f"the model returns the shape {list(outputs.shape)} for 2 rows: put the rows first")
-    return BoundModel(model, choice, rows, objective), tuple(outputs.shape[1:])
+    # A language model's rows are expensive, and one shows the shape unless the model squeezes it.
+    for count in (1, 2) if choice.target == NEXT_TOKENS else (2,):
+        tried, returned = try_model(model, objective, rows.data.take(np.arange(count) % len(rows)))
+        outputs = find_logits(returned) if choice.output is None else list_outputs(returned)[choice.output]
+        if outputs is None or not outputs.is_floating_point():
+            raise CannotEvaluate(NO_OUTPUTS)
+        if outputs.shape[:1] == (count,):
+            return BoundModel(model, choice, rows, tried), tuple(outputs.shape[1:])
+    raise CannotEvaluate(f"the model returns the shape {list(outputs.shape)} for 2 rows: put the rows first")
 
 
 def _build_config(binding: _Binding, scorer: str | None, batch_size: int | None, processor: Any) -> EvaluationConfig:

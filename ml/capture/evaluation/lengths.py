@@ -6,6 +6,7 @@ stored rows, so the same data root gives the same programs, whoever padded the r
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -34,12 +35,15 @@ from solvent.runtime.vm.program import Program
 
 SAMPLED_STEPS = 100
 """How many steps stand for all when lengths are compared."""
+TRACES_PER_TRAINING = 3
+"""How many programs of a score are compiled in the time of one that trains."""
 
 
 class LengthPlan(NamedTuple):
     """A program for each of several lengths, the longest first. They also report `TOP_LOGITS`."""
 
     programs: tuple[Program, ...]
+    lengths: tuple[int, ...]
     program_of_step: Array
     row_lengths: Array
 
@@ -54,6 +58,11 @@ class LengthPlan(NamedTuple):
             codec.replace(program, metrics=tuple(entry for entry in program.metrics if entry.name != TOP_LOGITS))
             for program in self.programs
         ]
+
+    def find_shortest(self, rows: Sequence[int]) -> int:
+        """Return the index of the shortest program that holds these rows."""
+        needed = self.row_lengths[rows].max()
+        return max(index for index, length in enumerate(self.lengths) if length >= needed)
 
 
 def trace_lengths(config: EvaluationConfig) -> LengthPlan | None:
@@ -75,16 +84,18 @@ def trace_lengths(config: EvaluationConfig) -> LengthPlan | None:
     if len(used) == 1:
         return None
 
+    lengths = tuple(reversed(used.tolist()))
     programs = []
     with stage("tracing", len(used), "lengths") as advance:
-        for length in reversed(used.tolist()):
+        for length in lengths:
             try:
-                programs.append(_trace_length(config, length))
+                cut = cut_rows(config, length)
+                programs.append(build_step(cut, len(cut.rows), config.batch_size, reports_logits=True))
             except Exception:  # whatever a model raises that takes only one length
                 return None
             advance(len(programs))
     stored = {field.name: (config.batch_size, *field.shape) for field in config.rows.data.layout}
-    return LengthPlan(with_one_interface(programs, stored), len(used) - 1 - position_of_step, row_lengths)
+    return LengthPlan(with_one_interface(programs, stored), lengths, len(used) - 1 - position_of_step, row_lengths)
 
 
 def _list_sequences(config: EvaluationConfig) -> dict[str, Array]:
@@ -108,6 +119,7 @@ def _measure_rows(config: EvaluationConfig) -> Array:
 def _choose(config: EvaluationConfig, needed: Array) -> tuple[int, ...]:
     """Return ascending lengths for steps that have ``needed`` so many positions."""
     row_gas, program_gas = build_gas(config.model)
+    tracing_gas = program_gas(0) // TRACES_PER_TRAINING
     stride = -(-len(needed) // SAMPLED_STEPS)
     sampled = np.sort(needed)[stride // 2 :: stride].tolist()
 
@@ -115,16 +127,16 @@ def _choose(config: EvaluationConfig, needed: Array) -> tuple[int, ...]:
         return row_gas(length) * config.batch_size * len(needed) // len(sampled)
 
     def fixed_gas(length: int) -> int:
-        return program_gas(length) + 2 * config.batch_size * row_gas(length)  # `keeps_bits` runs two steps
+        return tracing_gas + 2 * config.batch_size * row_gas(length)  # `keeps_bits` runs two steps
 
     groups = [[length] for length in sampled]
     return choose_lengths(groups, int(needed.max()), gas, fixed_gas, get_program_limit().max_lengths)
 
 
-def _trace_length(config: EvaluationConfig, length: int) -> Program:
+def cut_rows(config: EvaluationConfig, length: int) -> EvaluationConfig:
+    """Return the evaluation of each row's first positions."""
     shape = StepShape(config.batch_size, dict.fromkeys(_list_sequences(config), (length,)))
-    rows = replace(config.rows, data=shape.cut(config.rows.data))
-    return build_step(replace(config, rows=rows), len(rows), config.batch_size, reports_logits=True)
+    return replace(config, rows=replace(config.rows, data=shape.cut(config.rows.data)))
 
 
 def keeps_bits(config: EvaluationConfig, plan: LengthPlan, weights: Tensors, halves: Formats) -> bool:

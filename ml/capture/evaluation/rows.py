@@ -71,6 +71,17 @@ class Rows:
             batch[name] = batch[name].take(range(lengths[row]), axis=2 if name in self.choices else 1)
         return batch
 
+    def take_trimmed(self, rows: Array) -> Dataset:
+        """Return some rows. If all sequences were padded to one length, they are cut to the longest of these rows."""
+        data = self.data.take(rows)
+        sequences = {name: array for name, array in data.fields.items() if array.ndim > 1}
+        if sequences.keys() != self.lengths.keys() or len({array.shape for array in sequences.values()}) != 1:
+            return data
+        length = max(1, *(lengths[rows].max() for lengths in self.lengths.values()))
+        axis = 2 if self.choices else 1
+        cut = {name: array.take(range(length), axis) for name, array in sequences.items()}
+        return replace(data, fields=data.fields | cut)
+
 
 def read_rows(
     source: Any,
