@@ -158,7 +158,7 @@ def test_a_model_whose_results_depend_on_the_length_keeps_one_program(habit: str
 
 class Mixer(Tagger):
     def forward(self, input_ids: Tensor) -> Tensor:
-        return super().forward(input_ids) + 1e-6 * self.tokens(input_ids[:, :1]).sum(0)
+        return super().forward(input_ids) + 1e-4 * self.tokens(input_ids[:, :1]).sum(0)
 
 
 def test_the_checks_run_the_shortest_program_that_holds_their_rows(monkeypatch: pytest.MonkeyPatch) -> None:

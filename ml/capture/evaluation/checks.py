@@ -11,13 +11,14 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
-from solvent.formats.evaluation_format import COLUMNS, KEEP, TABLE_PREFIX
+from solvent.formats.evaluation_format import COLUMNS, KEEP, TABLE_PREFIX, TOKENS
 from solvent.ml.capture.evaluation.binding import CannotEvaluate, predict
 from solvent.ml.capture.evaluation.config import EvaluationConfig
 from solvent.ml.capture.evaluation.lengths import LengthPlan, cut_rows
 from solvent.ml.capture.evaluation.programs import build_step, list_batches
 from solvent.ml.capture.evaluation.reference import Results, compare_rows
 from solvent.ml.capture.user_step.eager import as_tensors
+from solvent.ml.capture.user_step.objective import IGNORED
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage
@@ -75,7 +76,10 @@ def check_step(
 def _choose_rows(config: EvaluationConfig, count: int) -> list[int]:
     """Return the rows of the task's batch that has the most padded row, and those that follow. That row is first."""
     batches = list_batches(config)
-    shortest = next((int(lengths.argmin()) for lengths in config.rows.lengths.values()), batches[0, 0])
+    # A text without a target has the same results whatever the model computes.
+    is_empty = config.scorer == TOKENS and (config.rows.data.fields[config.target] == IGNORED).all(axis=1)
+    padded = (np.where(is_empty, lengths.max() + 1, lengths) for lengths in config.rows.lengths.values())
+    shortest = next((int(lengths.argmin()) for lengths in padded), batches[0, 0])
     step, place = np.argwhere(batches == shortest)[0]
     batches[step] = np.roll(batches[step], -place)
     rows: list[int] = np.resize(np.roll(batches, -step, axis=0), count).tolist()

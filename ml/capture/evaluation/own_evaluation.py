@@ -31,6 +31,8 @@ TOLERANCE = 1e-3
 """Relative to an output and to the largest one. Padding and other batch sizes change only the rounding."""
 TARGET_TOLERANCE = 1e-6
 """The task has a loader's float64 targets as float32."""
+PIECE = 2**16
+"""The numbers that are compared at once. Another row's logits then differ long before their end."""
 OTHER_BATCHES = (
     "the loader's own batches give other outputs or targets than their rows do alone, and the score is of the rows "
     "alone. Its collator or its iterator may pad on the left, pad without a mask, draw random numbers, or change the "
@@ -194,6 +196,11 @@ def _count_nonzero(values: Array) -> Array:
 def _is_close(outputs: Tensor, expected: Tensor, tolerance: float = TOLERANCE) -> bool:
     if outputs.shape != expected.shape:
         return False
+    if not expected.numel():
+        return True
+    extremes = torch.stack([expected.min(), expected.max()])
+    finite = extremes if extremes.isfinite().all() else expected.nan_to_num(0, 0, 0)
     # A masked logit is far below zero, and must not widen the tolerance of the others.
-    scale = float(expected.nan_to_num(0, 0, 0).clamp(min=-1).abs().max()) if expected.numel() else 0.0
-    return torch.allclose(outputs, expected, rtol=tolerance, atol=tolerance * scale + 1e-6, equal_nan=True)
+    allowance = tolerance * float(finite.clamp(min=-1).abs().max()) + 1e-6
+    pieces = zip(outputs.flatten().split(PIECE), expected.flatten().split(PIECE), strict=True)
+    return all(torch.allclose(own, wanted, tolerance, allowance, equal_nan=True) for own, wanted in pieces)
