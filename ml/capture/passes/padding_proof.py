@@ -299,9 +299,12 @@ def _has_rows_of_keys(call: _Call) -> bool:
 def _apply_softmax(call: _Call) -> list[Facts]:
     """Every row has a real key, so masked keys get a probability of exactly 0."""
     (scores,) = call.facts
-    if CHANGED not in scores.cells.values():  # the attention of another text, or a softmax over something else
-        return [*_apply_unknown(call)[:2], ALL_KEPT]
-    if not _has_rows_of_keys(call) or call.node.attributes != (float_bits(1.0), 0):
+    is_attention = _has_rows_of_keys(call) and call.node.attributes == (float_bits(1.0), 0)
+    is_masking = scores.axes == {1} and scores.at(REAL) is KEPT and not isinstance(scores.at(scores.axes), Unknown)
+    has_real_queries = is_attention and is_masking  # such as the first token alone, after `unread_rows`
+    if CHANGED not in scores.cells.values() and not has_real_queries:
+        return [*_apply_unknown(call)[:2], ALL_KEPT]  # the attention of another text, or a softmax over something else
+    if not is_attention:
         raise Unproven
 
     def is_masked(padded: Padded) -> bool:

@@ -17,6 +17,7 @@ from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.reports import with_reports
 from solvent.ml.capture.passes.secret_map import require_fresh
 from solvent.ml.capture.passes.unpadding import unpad_program
+from solvent.ml.capture.passes.unread_rows import without_unread_rows
 from solvent.ml.capture.stages.compilation import Compilation
 from solvent.ml.capture.trace.half_weights import choose_halves, formats_of
 from solvent.ml.capture.trace.program_size import fits_as_well
@@ -39,6 +40,13 @@ def use_quick_gelu(compilation: Compilation) -> None:
     if compilation.config.quick_gelu:
         for own in compilation.by_shape:
             own.captured = with_quick_gelu(own.captured)
+
+
+def leave_out_unread_rows(compilation: Compilation) -> None:
+    """Compute only the rows that a step's results need. Not with int8, which quantizes blocks of rows together."""
+    if not compilation.config.int8:
+        for own in compilation.by_shape:
+            own.rewrite_training(without_unread_rows)
 
 
 def check_programs(compilation: Compilation) -> None:
@@ -130,6 +138,7 @@ def _add_own_reports(compilation: Compilation, formats: Mapping[str, str]) -> No
 PASSES: tuple[Pass, ...] = (
     use_quick_gelu,
     check_programs,
+    leave_out_unread_rows,
     find_half_weights,
     add_int8_form,
     add_unpadded_form,
