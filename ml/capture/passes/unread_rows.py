@@ -51,7 +51,8 @@ def without_unread_rows(program: Program) -> Program:
     """Return a step that computes only the rows which its results need, or this one if that saves little."""
     checked = check_program(program)
     plan = _Plan(checked)
-    saved = sum(checked.node_gas[index] * (cut.group - cut.kept) // cut.group for index, (_, cut) in plan.parts.items())
+    cuts = {index: cut for index, (_, cut) in plan.parts.items() if program.nodes[index].op != "pad"}
+    saved = sum(checked.node_gas[index] * (cut.group - cut.kept) // cut.group for index, cut in cuts.items())
     if saved * 100 < MIN_SAVING_PERCENT * checked.gas:
         return program
     try:
@@ -232,7 +233,7 @@ class _Plan:
         for dimension in self._list_dimensions(index):
             if dimension.result is not None:
                 cut, *others = {find_cut(view, dimension.result, band) for view, band in wanted}
-                if cut and not others:
+                if cut and not others and _is_narrow(cut):
                     return _Part(dimension, cut)
         return None
 
@@ -245,8 +246,13 @@ def _find_unpadded(node: Node, result: TensorType) -> _Part | None:
         return None
     (axis,) = axes
     before, after, between = amounts[3 * axis : 3 * axis + 3]
-    size = result.shape[axis]
-    return None if between else _Part(_Dimension(axis, (None,)), Cut(size, before, size - before - after))
+    cut = Cut(result.shape[axis], before, result.shape[axis] - before - after)
+    return _Part(_Dimension(axis, (None,)), cut) if not between and _is_narrow(cut) else None
+
+
+def _is_narrow(cut: Cut) -> bool:
+    """Return whether a cut keeps at most half. Copying all but the last position would cost more than it saves."""
+    return 2 * cut.kept <= cut.group
 
 
 # -- Rewriting --------------------------------------------------------------------------------------------------------

@@ -95,7 +95,7 @@ def _read_batches(compilation: Compilation, held_out: Sequence[np.ndarray]) -> I
 
 
 def keep_traced_forms(compilation: Compilation) -> None:
-    """Keep the programs as they are now. Paid tasks are recognised by them, so no earlier pass may change."""
+    """Keep the programs as they are now. Paid tasks are recognised by them."""
     compilation.traced_forms = compilation.encode_forms()
 
 
@@ -146,7 +146,7 @@ PASSES: tuple[Pass, ...] = (
     schedule_loss_early,
     keep_unreported_forms,
     add_reports,
-    # A new pass goes here, after one that keeps its input: see "Changing the compiler" in CONTRIBUTING.md.
+    # A new pass raises the compiler's version: see "Changing the compiler" in CONTRIBUTING.md.
 )
 FOR_BUNDLE_ONLY = frozenset(
     {

@@ -26,6 +26,7 @@ READERS = {
     "two neighbours": lambda x: x[:, 1] * x[:, 2],
     "first sample": lambda x: x[0],
     "first and mean": lambda x: x[:, 0] + x.mean(1),
+    "all but one": lambda x: x[:, :-1],
     "every third": lambda x: x[:, ::3],
     "reversed": lambda x: x.flip(1)[:, 0],
     "columns": lambda x: x[..., :2],
@@ -121,8 +122,8 @@ def test_beyond_one_block_of_rows_the_gradients_round_differently_and_are_pytorc
 
 @pytest.mark.extended
 @pytest.mark.thorough(except_cases=["first and mean"])
-@pytest.mark.parametrize("reader", ["first and mean", "columns"])
-def test_a_step_that_reads_all_rows_keeps_its_program(tmp_path, monkeypatch, reader):
+@pytest.mark.parametrize("reader", ["first and mean", "all but one", "columns"])
+def test_a_step_that_reads_most_rows_keeps_its_program(tmp_path, monkeypatch, reader):
     shorter, whole = compile_both(configure(Block(reader), draw_batches(), compare=False)[0], tmp_path, monkeypatch)
     assert shorter.record.train == whole.record.train
 
