@@ -15,7 +15,7 @@ import traceback
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection
 from pathlib import Path
 from statistics import median
@@ -32,6 +32,7 @@ from solvent.bench.training.torch_matmuls import Matmul, probe_matmuls
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.passes.int8 import with_int8
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
+from solvent.ml.capture.passes.unread_rows import without_unread_rows
 from solvent.ml.capture.trace.standard_step import CapturedTask, capture_task
 from solvent.ml.capture.user_step.objective import scale_bytes
 from solvent.ml.dispute.fast_tracer import kept_values
@@ -96,7 +97,7 @@ class ExactSide:
         model = architecture.build()
         task = capture_model(architecture, model, data.layout, steps)
         task = with_quick_gelu(task) if quick_gelu else task
-        task = with_int8(task) if int8 else task
+        task = with_int8(task) if int8 else replace(task, train=without_unread_rows(task.train))
         self.train, _, _ = task.check()
         self.size = len(encode(task.train))
         self.job = Job(
