@@ -140,16 +140,18 @@ def _choose_later_updates(programs: StepPrograms, arranged: Arrangement, first: 
 
 
 def _choose_kinds(recording: Recording, later: Collection[int], spare: int) -> list[int]:
-    """Return up to ``spare`` updates of different kinds. For the others, the trials of the arrangement must do.
+    """Return updates of different kinds, as many as are ``spare``. For the others, the arrangement's trials must do.
 
-    One with a short batch is never left out, since only it has the rows that fill a batch. The first update moves the
-    weights off their start, where a term of the loss may be 0.
+    The last update is never left out: it shows what has gone wrong in the schedule or the order. Nor is one with the
+    rows that fill a short batch. The first update comes before that, since a term of the loss may start at 0.
     """
     kinds = choose_updates(recording, later)
-    short = [number for number in kinds if _has_short_batch(recording, [number])]
-    fewest_rows = sorted(short, key=partial(_count_fewest_rows, recording))[:1]
-    by_need = list(dict.fromkeys((*fewest_rows, *kinds, 0)))
-    return by_need[: max(spare, len(fewest_rows))]
+    needed = [kinds[-1]]
+    shortest = min(reversed(kinds), key=partial(_count_fewest_rows, recording))
+    if _has_short_batch(recording, [shortest]):
+        needed += [shortest, 0]
+    by_need = list(dict.fromkeys((*needed, *kinds, 0)))
+    return by_need[: max(spare, len(set(needed)))]
 
 
 def _list_missed(arranged: Arrangement, numbers: Sequence[int]) -> list[int]:

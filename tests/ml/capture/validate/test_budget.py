@@ -19,6 +19,7 @@ from solvent.ml.capture.validate import budget, closeness, comparison, kept_stat
 from solvent.ml.capture.validate.budget import Budget
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.training.large_arrays import RESIDENT_BYTES, GrowingArray
+from tests.ml.capture.batches.test_probes import build_linear, describe_rows, penalise_large_logits
 from tests.ml.capture.by_hand import compiled
 from tests.ml.capture.validate import test_reference_loop as loops
 from tests.ml.capture.validate.test_reference_loop import FIXED, Misreading, Reader, in_order
@@ -67,8 +68,8 @@ def test_the_first_updates_grow_with_the_training(
 @pytest.mark.extended
 @pytest.mark.parametrize(
     ("steps", "expected"),
-    [(3, [(2, 0)]), (6, [(2, 0), (1, 0)]), (160, [(2, 0), (2, 0)])],
-    ids=["short", "with a short batch", "longer"],
+    [(3, [(2, 0), (1, 0)]), (4, [(2, 0), (2, 0)]), (6, [(2, 0), (3, 0)])],
+    ids=["no short batch", "a short last batch", "an earlier one"],
 )
 def test_a_right_program_takes_a_share_of_the_updates_and_no_perturbed_run(
     steps: int, expected: list[tuple[int, int]], runs: list[tuple[int, int]], tmp_path: Path
@@ -91,6 +92,7 @@ def test_shuffled_samples_are_compared_at_the_start_and_at_the_highest_rate(
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["weigh_wrongly"])
 @pytest.mark.parametrize(
     "misread",
     [
@@ -112,13 +114,27 @@ def test_a_misread_loader_is_refused_with_few_runs(
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize(("wrong", "where"), [(1, "a standard loop"), (3, "its updates 4,")], ids=["second", "short"])
+@pytest.mark.parametrize(
+    ("wrong", "where"),
+    [(1, "a standard loop"), (3, "its updates 1, 4, 6, after step 2"), (5, "its updates 1, 4, 6, after step 3")],
+    ids=["second", "short", "last"],
+)
 def test_a_rate_that_is_half_a_percent_off_is_refused(
     wrong: int, where: str, runs: list[tuple[int, int]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     scale_rates(monkeypatch, [0.1005 if step == wrong else 0.1 for step in range(6)])
     with pytest.raises(DifferentTraining, match=f"compared with {where}"):
         compiled(tmp_path, Reader(), in_order(), learning_rates=lambda _: 0.1)
+
+
+@pytest.mark.extended
+def test_a_penalty_on_filler_rows_that_is_0_at_the_start_is_refused(
+    runs: list[tuple[int, int]], tmp_path: Path
+) -> None:
+    config = describe_rows(build_linear(), penalise_large_logits)
+    config.trainer.optimizer.param_groups[0]["lr"] = 8.0
+    with pytest.raises(DifferentTraining, match="counts the rows that fill short batches"):
+        compile_task(config, tmp_path)
 
 
 @pytest.mark.parametrize(
