@@ -224,6 +224,8 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     deadline = ctx.clock + answer_blocks + debt.open * delivery_blocks
     until = deadline + committee_blocks
     by_verifier = proofs.on_state_demanded(ctx, args.task, args.segment, origin, args.secret, until)
+    if earlier is not None and is_appeal and not by_verifier:
+        _require_appellant(ctx.state, args.task, task, earlier, origin)
     proofs.queue_delivery(ctx, args.task, debtor, args.segment, delivery_blocks, until)
     if is_final_state(task, args.segment):
         proofs.keep_window_open(ctx, args.task, until + blobs.compute_time(ctx.state, items))
@@ -269,6 +271,15 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     ctx.deposit(
         StateDemanded(task=args.task, segment=args.segment, demander=origin, by_verifier=by_verifier, deadline=deadline)
     )
+
+
+def _require_appellant(state: State, task_id: bytes, task: Task, earlier: Demand, demander: bytes) -> None:
+    """Raise `AlreadyDemanded` if a third party appeals for a private model.
+
+    The answer would replace a ciphertext that a verifier has checked by one that nobody checks.
+    """
+    if demander != task.submitter and groups.is_private(state, task_id) and is_model(state, task_id, earlier.placement):
+        raise AlreadyDemanded("this private model is placed. Only its submitter, or a verifier, can appeal")
 
 
 def _is_for_placed_model(state: State, args: DemandState, task: Task, demander: bytes) -> bool:

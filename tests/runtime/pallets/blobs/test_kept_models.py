@@ -225,6 +225,14 @@ def test_the_verifier_proves_a_wrong_ciphertext_while_the_submitter_is_away(monk
         assert gain(market, VERIFIER) > 0
 
 
+@pytest.mark.parametrize("secret", [b"", bytes(32)], ids=["no secret", "a made-up secret"])
+def test_another_reader_cannot_have_a_checked_ciphertext_replaced_by_an_appeal(secret: bytes) -> None:
+    with proved("mainnet", TaskTerms(readers=(SOLVER, VERIFIER, STRANGER))) as (market, task):
+        market.run(lambda: phase(market, task) == "window")
+        assert send(market, STRANGER, disputes.DemandState(task, 11, secret)) == "AlreadyDemanded"
+        assert not send(market, SUBMITTER, disputes.DemandState(task, 11, b""))
+
+
 @pytest.mark.parametrize("failures", [3, 10**6], ids=["for a moment", "for good"])
 def test_a_verifier_that_cannot_download_a_ciphertext_tries_again_but_keeps_its_deadline(
     failures: int, monkeypatch: pytest.MonkeyPatch
