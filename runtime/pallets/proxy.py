@@ -83,7 +83,7 @@ PERMITTED = {
         ),
         "proofs": ("trace_start",),
         "groups": ("change_keys",),
-        "disputes": ("demand_state", "reject_state", "release_model", "commit", "reveal", "play"),
+        "disputes": ("demand_state", "reject_state", "release_model", "open", "commit", "reveal", "play"),
         "jackpot": ("contest_pass",),
         "reports": ("reveal",),
         "magnitudes": ("reveal",),

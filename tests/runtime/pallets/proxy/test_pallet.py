@@ -202,6 +202,15 @@ def test_a_key_plays_only_the_disputes_that_count_against_its_cap(market: Market
     assert "NotPermitted" not in (own[1], other[0])
 
 
+def test_a_submitter_key_disputes_its_own_task_while_verifiers_are_sought(market: Market) -> None:
+    add(market, SUBMITTER, caps.SUBMITTER, 500 * TOKEN).submit(KEY, carried(market.submission(), SUBMITTER))
+    market.submit(SUBMITTER, proxy.AddProxy(account("//Other"), caps.SUBMITTER, 500 * TOKEN))
+    market.to_proved()
+    opening = carried(disputes.Open(market.task, 1), SUBMITTER)
+    assert [one.error.code for one in market.author(("//Other", opening), (KEY, opening))] == ["NotPermitted", ""]
+    assert caps.BUDGETS.get(market.state, (account(SUBMITTER), disputes.bond_reason(0))) == account(KEY)
+
+
 def test_a_dispute_bond_from_before_the_upgrade_counts_against_a_worker_key(market: Market) -> None:
     state, worker = market.state, caps.Proxy(account(KEY), caps.WORKER, CAP, 0)
     give_held(state, account(SOLVER), TOKEN, {disputes.bond_reason(7): 5, b"group:a": 100})
