@@ -20,7 +20,7 @@ from solvent.runtime.block import Call
 from solvent.runtime.codec import U63, AccountId, Record, replace
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import CallDefinition, Context, InvariantBroken
-from solvent.runtime.pallets import balances, caps, disputes, nonces, tasks, utility, workers
+from solvent.runtime.pallets import balances, caps, disputes, groups, nonces, tasks, utility, workers
 from solvent.runtime.pallets.caps import KEYS, KINDS, PROXIES, SUBMITTER, WORKER, CapExceeded, Proxy
 from solvent.runtime.pallets.caps import PALLET as PALLET
 from solvent.runtime.pallets.workers.bonds import put_worker
@@ -275,13 +275,20 @@ def proxy(ctx: Context, origin: AccountId, args: Proxied) -> None:
 def _dispatch(ctx: Context, real: bytes, signing: Proxy, definition: CallDefinition, args: Record) -> None:
     """Run a call. A key could spoil any task or dispute that it may touch, so these must count against its cap."""
     task = getattr(args, "task", None) if signing.kind == SUBMITTER else None
-    if task is not None and caps.BUDGETS.get(ctx.state, (real, tasks.escrow_reason(task))) != signing.key:
+    if task is not None and _find_manager(ctx.state, real, task, args) != signing.key:
         raise NotPermitted(f"task {task.hex()} is over, or was not submitted with this proxy")
     if (reason := _bond_at_stake(args)) is not None:
         budget = caps.BUDGETS.get(ctx.state, (real, reason)) or caps.WORK
         if budget != caps.budget_of(signing):
             raise NotPermitted(f"this dispute does not count against the {signing.kind} proxy's cap")
     utility.dispatch(ctx, real, definition, args)
+
+
+def _find_manager(state: State, real: bytes, task_id: bytes, args: Record) -> bytes | None:
+    """Return the submitter key that may make a call about a task. Only its model's release outlasts its escrow."""
+    if isinstance(args, disputes.ReleaseModel):
+        return groups.SIGNERS.get(state, task_id)
+    return caps.BUDGETS.get(state, (real, tasks.escrow_reason(task_id)))
 
 
 def _bond_at_stake(args: Record) -> bytes | None:

@@ -10,7 +10,7 @@ Storage
 - `GROUPS`: each group's owner and members, by name.
 - `REQUESTS`: pending requests to join a group.
 - `READERS`: the readers and encrypted keys of each private task, from its submission on.
-- `SIGNERS`: the proxy that submitted a private task, if one did.
+- `SIGNERS`: the proxy that submitted a task, if one did.
 
 Calls
 -----

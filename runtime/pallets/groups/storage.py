@@ -93,8 +93,9 @@ REQUESTS: Map[Request, int] = PALLET.map("requests", Request, U63)
 READERS: Map[bytes, Readers] = PALLET.map("readers", Hash, Readers)
 """Private task -> its readers. A public task has no entry."""
 SIGNERS: Map[bytes, bytes] = PALLET.map("signers", Hash, AccountId)
-"""Private task -> the proxy that submitted it. Workers require keys that were made for that proxy, since it could have
-copied them from another task of its account. A task from before `SIGNERS_SINCE` has no entry."""
+"""Task -> the proxy that submitted it, which may release its model. A private task's workers require keys that were
+made for that proxy, since it could have copied them from another task of its account. A task from before
+`SIGNERS_SINCE` has no entry."""
 SIGNERS_SINCE = 8
 """The first runtime version that has `SIGNERS`, and whose workers check them."""
 

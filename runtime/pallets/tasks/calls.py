@@ -272,6 +272,9 @@ def enter(
     store_terms(ctx.state, task_id)
     store_version_and_footprint(ctx.state, spec, outline, init, derived)
     store_model(ctx.state, spec, program, init)
+    if ctx.proxy is not None:
+        _, key = ctx.proxy  # a submitter proxy's budget is its key
+        groups.SIGNERS.put(ctx.state, task_id, key)
     _queue_task(ctx, origin, task_id, spec, priced)
     return task_id
 

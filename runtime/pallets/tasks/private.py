@@ -60,8 +60,6 @@ def enter_private(
     groups.enter_readers(ctx, task_id, readers)
     version = PRIVATE_SINCE
     if ctx.proxy is not None:
-        _, key = ctx.proxy  # a submitter proxy's budget is its key
-        groups.SIGNERS.put(ctx.state, task_id, key)
         version = groups.SIGNERS_SINCE  # an earlier worker would take keys of any task of the account
     NEEDS.put(ctx.state, task_id, max(NEEDS.get(ctx.state, task_id) or 0, version))
     return task_id

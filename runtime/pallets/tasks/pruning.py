@@ -135,6 +135,8 @@ def _prune(state: State, task_id: bytes, task: Task) -> None:
     FROZEN.delete(state, task_id)
     MODELS.delete(state, task_id)
     SEGMENT_OPERATIONS.delete(state, task_id)
+    if not groups.is_private(state, task_id):  # a private task's keys are bound to its signer
+        groups.SIGNERS.delete(state, task_id)
     if task.status == SETTLED:
         # Slashes and their rewards stay, because whistleblowers estimate the rate of cheating from them.
         rewards = tuple(

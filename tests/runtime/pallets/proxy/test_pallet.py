@@ -11,11 +11,25 @@ from solvent.runtime.codec import Record, encode
 from solvent.runtime.dispute.moves import Select
 from solvent.runtime.executive import validate_extrinsic
 from solvent.runtime.pallet import EventRecord
-from solvent.runtime.pallets import balances, caps, disputes, nonces, proofs, proxy, system, tasks, utility, workers
+from solvent.runtime.pallets import (
+    balances,
+    blobs,
+    caps,
+    disputes,
+    groups,
+    nonces,
+    proofs,
+    proxy,
+    system,
+    tasks,
+    utility,
+    workers,
+)
 from solvent.runtime.validity import HIGHEST_PRIORITY
 from solvent.runtime.vm.program import Node
 from solvent.runtime.weights import CALLS
 from tests.runtime.market.market import SOLVERS, SUBMITTER, TOKEN, Market, submission, with_salt
+from tests.runtime.pallets.blobs.withholding_markets import WithholdingMarket
 from tests.support.chain import account, build_call
 
 SOLVER, KEY, CAP = SOLVERS[0], "//Key", 50 * TOKEN
@@ -209,6 +223,31 @@ def test_a_submitter_key_disputes_its_own_task_while_verifiers_are_sought(market
     opening = carried(disputes.Open(market.task, 1), SUBMITTER)
     assert [one.error.code for one in market.author(("//Other", opening), (KEY, opening))] == ["NotPermitted", ""]
     assert caps.BUDGETS.get(market.state, (account(SUBMITTER), disputes.bond_reason(0))) == account(KEY)
+
+
+def test_a_submitter_key_releases_the_model_of_its_own_settled_task(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tasks.storage, "RETENTION", 4)
+    market = add(WithholdingMarket(receipts=0), SUBMITTER, caps.SUBMITTER)
+    market.places_models = True
+    market.submit(SUBMITTER, proxy.AddProxy(account("//Other"), caps.SUBMITTER, CAP))
+    market.submit(KEY, carried(market.submission(), SUBMITTER))
+    market.to_proved()
+    final_state = tasks.segment_count(market.spec)
+    market.submit(market.solver, market.answer_demand(final_state))
+    market.submit("//Alice", blobs.SignReceipt(market.record_of(final_state).placement))
+    market.until("auditing")
+    for verifier in market.auditors("drawn"):
+        market.accept_audit(verifier)
+    market.skip(1)
+    for verifier in market.auditors("opened"):
+        market.give_verdict(verifier)
+    market.until("settled")
+
+    release = carried(disputes.ReleaseModel(market.task, market.record.final_root), SUBMITTER)
+    assert [one.error.code for one in market.author(("//Other", release), (KEY, release))] == ["NotPermitted", ""]
+    assert not list(blobs.PLACEMENTS.keys(market.state))
+    market.skip(5)
+    assert not groups.SIGNERS.contains(market.state, market.task)
 
 
 def test_a_dispute_bond_from_before_the_upgrade_counts_against_a_worker_key(market: Market) -> None:
