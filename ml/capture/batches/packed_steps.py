@@ -98,29 +98,27 @@ def _spread_over_rows(fields: Fields, length: int) -> Fields:
 def _build_row_trials(probe: Probe, rows: Sequence[PackedRow]) -> Iterator[Trial]:
     """Yield a trial of one row for each length, where that is affordable: a model may treat some lengths differently.
 
-    The sequences of a row have one weight, and all come from one batch unless the loss is a sum. So neither side needs
-    weights.
+    Only the row's last sequence keeps its labels, so the other side is one recorded row, and neither needs a weight.
+    All the other sequences come before it, and would change it.
     """
     for length in sorted({row.length for row in rows if row.spans}):
         row = min((row for row in rows if row.length == length and row.spans), key=_rank)
-        by_batch: dict[int, list[Span]] = {}
-        for span in row.spans:
-            by_batch.setdefault(id(span.fields), []).append(span)
-        trial = Trial(CHANGES, [(1.0, _isolate(spans)) for spans in by_batch.values()], [(1.0, row.join())])
+        *earlier, last = row.spans
+        packed = row.join()
+        packed[LABELS][:, : sum(span.length for span in earlier)] = IGNORED
+        trial = Trial(CHANGES, [(1.0, _isolate(last))], [(1.0, packed)])
         if is_affordable(probe, trial):
             yield trial
 
 
 def _rank(row: PackedRow) -> tuple[bool, int]:
-    """Prefer a row of several sequences, which come from narrow batches."""
-    return len(row.spans) == 1, sum(span.fields[LABELS].shape[1] for span in row.spans)
+    """Prefer a row of several sequences, whose last comes from a narrow batch."""
+    return len(row.spans) == 1, row.spans[-1].fields[LABELS].shape[1]
 
 
-def _isolate(spans: Sequence[Span]) -> Fields:
-    """Return the rows of one batch that have these sequences, as they were recorded but without any other's labels."""
-    kept = sorted({span.row for span in spans})
-    batch = take_rows(spans[0].fields, kept)
+def _isolate(span: Span) -> Fields:
+    """Return the row that has a sequence, as it was recorded but without any other's labels."""
+    batch = take_rows(span.fields, [span.row])
     labels = np.full_like(batch[LABELS], IGNORED)
-    for span in spans:
-        labels[kept.index(span.row), span.start : span.start + span.length] = span.read(LABELS)
+    labels[0, span.start : span.start + span.length] = span.read(LABELS)
     return batch | {LABELS: labels}

@@ -22,9 +22,10 @@ COUNTED_ROWS = 1024
 
 
 def find_length(data: Dataset) -> int:
-    """Return the number of tokens of each sample; 0 unless all fields are integers, one per sample or per token."""
-    lengths = {array.shape[1:] for array in data.fields.values()} - {()}
-    is_tokens = all(array.dtype == np.int32 for array in data.fields.values()) and len(lengths) == 1
+    """Return the number of tokens of each sample; 0 unless each field is one number, or an integer per token."""
+    rows = [array for array in data.fields.values() if array.ndim > 1]
+    lengths = {array.shape[1:] for array in rows}
+    is_tokens = all(array.dtype == np.int32 for array in rows) and len(lengths) == 1
     return shape[0] if is_tokens and len(shape := lengths.pop()) == 1 else 0
 
 

@@ -215,8 +215,10 @@ def _borrowing(tokenizer: Any) -> Iterator[Any]:
         yield copy.deepcopy(tokenizer)
         return
     truncation, padding = backend.truncation, backend.padding
-    try:  # copying the backend would serialize its vocabulary, and parse that again
-        yield copy.deepcopy(tokenizer, {id(backend): backend})
+    borrowed = copy.copy(tokenizer)  # a deep copy would serialize the vocabulary, and parse that again
+    borrowed.deprecation_warnings = {}  # those that are given only once
+    try:
+        yield borrowed
     finally:
         backend.no_truncation()
         backend.no_padding()

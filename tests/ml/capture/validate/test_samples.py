@@ -108,14 +108,14 @@ def test_a_slow_model_s_bad_sample_is_found(monkeypatch: pytest.MonkeyPatch) -> 
 class Predictor(nn.Embedding):
     """Predicts the next token."""
 
-    def forward(self, tokens: Tensor, labels: Tensor) -> Tensor:
-        return nn.functional.cross_entropy(super().forward(tokens)[:, :-1].mT, labels[:, 1:])
+    def forward(self, tokens: Tensor, labels: Tensor, count: Tensor) -> Tensor:
+        return nn.functional.cross_entropy(super().forward(tokens)[:, :-1].mT, labels[:, 1:]) / count[0]
 
 
 def check_texts(name: str = "tokens", place: Any = (0, 0), value: int = 1) -> list[int]:
     """Check texts of 300 tokens with a long prompt, and return the width of each batch that the model gets."""
     tokens = np.arange(20 * 300).reshape(20, 300) % 9 + 1
-    fields = {"tokens": tokens, "labels": np.where(np.arange(300) < 200, -100, tokens)}
+    fields = {"tokens": tokens, "labels": np.where(np.arange(300) < 200, -100, tokens), "count": np.full(20, 2.0)}
     fields[name][place] = value
     model = Predictor(10, 10)
     with mock.patch.object(nn.functional, "embedding", wraps=nn.functional.embedding) as embedding:
