@@ -59,7 +59,11 @@ class Catalog:
         key = (batch.key, kinds, batch.clip_norm, accumulates, is_scheduled, describe_options(optimizer))
         if (compiled := self._compiled.get(key)) is None:
             variant = Variant(accumulates, is_scheduled, self._skippable, {})
-            compiled = self._compile_further(batch, variant, updates) if self.first else self._compile(batch, variant)
+            with batch.compiling():
+                if self.first is None:
+                    compiled = self._compile(batch, variant)
+                else:
+                    compiled = self._compile_further(batch, variant, updates)
             self._compiled[key] = compiled
         return compiled
 

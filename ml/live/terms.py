@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -76,3 +77,5 @@ class LiveBatch(NamedTuple):
     clip_norm: float | None = None
     weight: float = 1.0
     """The factor of this loss in its update."""
+    compiling: Callable[[], AbstractContextManager[object]] = nullcontext
+    """Returns the context in which its program is compiled, if it needs a new one."""

@@ -152,7 +152,8 @@ class LiveRun:
             _validate_kept(self.setup)
         compiled = self._catalog.find(batch, count, self.updates)
         if self._engine is None:
-            self._begin(compiled.program)
+            with batch.compiling():
+                self._begin(compiled.program)
         return compiled
 
     def _begin(self, program: LiveProgram) -> None:

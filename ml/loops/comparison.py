@@ -20,9 +20,11 @@ from solvent.ml.loops.edits import Arrays
 from solvent.ml.loops.errors import Edit, Fault
 from solvent.ml.loops.reference import LOSS, Noise, Reference
 
+FLOAT32 = np.dtype(np.float32)
 ROUNDING = 2.0**-23
 BUDGET = 1e-3
-"""The sum of a tensor's gaps that nothing has explained. A gap is a share of the tensor's movement in its update."""
+"""The sum of a tensor's gaps that nothing has explained. A gap is the distance beyond one rounding of each value, as a
+share between 0 and 1 of the tensor's movement in its update."""
 USUAL_FACTOR, USUAL_DECAY, USUAL_LIMIT = 4.0, 0.98, 0.02
 """A few times an explained gap is not summed, for a while. Above the limit, two repetitions in a row must show it."""
 LOOP_TOLERANCE, EXACT_TOLERANCE = 1e-4, 1e-3
@@ -58,19 +60,25 @@ class Comparison:
         """The gaps to the exact update that noise has been seen to cause, up to `USUAL_LIMIT`."""
         self._explained: dict[str, float] = {}
         self._largest_gradient = 0.0
-        self._scratch = np.empty(0, np.float32)
+        self._scratch = np.empty(0, FLOAT32)
+        self._scratch_views: dict[tuple[int, ...], np.ndarray] = {}
 
     @np.errstate(all="ignore")
     def validate(self, own: Arrays, exact: Arrays, reference: Reference) -> None:
         """Raise `Fault` unless the ``exact`` result of an update is the loop's ``own``, up to rounding."""
         before = reference.held.arrays
-        movements = {name: self._measure(array, before.get(name)) for name, array in own.items()}
-        movements[LOSS] = max(movements[LOSS], 1.0)
         gaps = {}
         for name, array in own.items():
-            if not math.isfinite(movements[name]) and not np.isfinite(array).all() and not reference.is_buffer(name):
+            size = self._measure(array, None)
+            if size == math.inf and not np.isfinite(array).all() and not reference.is_buffer(name):
                 raise Fault(DIVERGED.format(_describe(name)))
-            gaps[name] = self._compute_gap(array, exact[name], movements[name])
+            distance = self._measure(array, exact[name])
+            if distance <= _round(array, size):
+                gaps[name] = 0.0
+            elif array.dtype.kind != "f" or distance == math.inf:
+                gaps[name] = 1.0
+            else:
+                gaps[name] = (distance - _round(array, size)) / (self._measure_movement(name, own, before) + distance)
             self._sums[name] += max(gaps[name] - self._usual[name], 0.0)
             self._usual[name] *= USUAL_DECAY
         if not self.is_due and max(self._sums.values()) <= BUDGET:
@@ -78,19 +86,19 @@ class Comparison:
 
         self.repeats += 1
         self.is_due = False
-        self._explain(own, exact, movements, reference)
+        self._explain(own, exact, reference)
         self._sums.clear()
         for name, gap in gaps.items():
             limit = max(USUAL_LIMIT, USUAL_FACTOR * self._explained.get(name, 0.0))
             self._usual[name] = max(self._usual[name], min(USUAL_FACTOR * gap, limit))
         self._explained = gaps
 
-    def _explain(self, own: Arrays, exact: Arrays, movements: Mapping[str, float], reference: Reference) -> None:
+    def _explain(self, own: Arrays, exact: Arrays, reference: Reference) -> None:
         """Raise `Fault` unless the loop has done what its tape does, and rounding explains the exact result."""
         self._largest_gradient = max(self._largest_gradient, reference.measure_gradients())
         repeated = reference.repeat(Noise())
-        scales = {name: _finite(movement) for name, movement in movements.items()}
-        floors = {name: 2 * self._round(array) for name, array in own.items()}
+        scales = {name: self._measure_movement(name, own, reference.held.arrays) for name in own}
+        floors = {name: 2 * _round(array, self._measure(array, None)) for name, array in own.items()}
         spreads = dict.fromkeys(own, 0.0)
 
         def add_trial(noise: Noise) -> None:
@@ -123,34 +131,38 @@ class Comparison:
             size = ROUNDING * 2 ** min(3 + trial // 4, 5)
             yield Noise(LOOP_TRIALS + trial, size, size * self._largest_gradient, trial < EXACT_TRIALS // 2)
 
-    def _compute_gap(self, own: np.ndarray, exact: np.ndarray, movement: float) -> float:
-        """Return the distance beyond one rounding of each value, as a share between 0 and 1 of the movement."""
-        distance = self._measure(own, exact)
-        if not distance:
-            return 0.0
-        if own.dtype.kind != "f" or not math.isfinite(distance):
-            return 1.0
-        movement = _finite(movement)
-        excess = distance if distance < 16 * ROUNDING * movement else distance - self._round(own)
-        return max(excess, 0.0) / (movement + distance)
+    def _measure_movement(self, name: str, own: Arrays, before: Arrays) -> float:
+        """Return how far an update has moved a tensor; 0 if that is not finite. That of the loss is at least 1."""
+        movement = _finite(self._measure(own[name], before.get(name)))
+        return max(movement, 1.0) if name == LOSS else movement
 
-    def _round(self, array: np.ndarray) -> float:
-        return ROUNDING * _finite(self._measure(array, None)) if array.dtype.kind == "f" else 0.0
-
-    def _measure(self, one: np.ndarray, other: np.ndarray | None) -> float:
+    def _measure(self, array: np.ndarray, other: np.ndarray | None) -> float:
         """Return the distance between two arrays, or from 0. It is infinite if a difference is not finite."""
-        if one.dtype == np.float32:
-            difference = one
-            if other is not None:
-                if self._scratch.size < one.size:
-                    self._scratch = np.empty(one.size, np.float32)
-                difference = np.subtract(one, other, out=self._scratch[: one.size].reshape(one.shape))
-            if (square := float(np.vdot(difference, difference))) < math.inf:
+        if array.dtype == FLOAT32:
+            difference = array if other is None else np.subtract(array, other, self._find_scratch(array))
+            flat = difference.ravel("K")
+            if (square := float(flat.dot(flat))) < math.inf:
                 return math.sqrt(square)
-        wide, other_wide = one.astype(np.float64), np.asarray(0.0 if other is None else other, np.float64)
+        wide = array.astype(np.float64)
+        other_wide = np.asarray(0.0 if other is None else other, np.float64)
         is_equal = (wide == other_wide) | (np.isnan(wide) & np.isnan(other_wide))
         distance = float(np.linalg.norm(np.where(is_equal, 0.0, wide - other_wide).ravel()))
         return math.inf if math.isnan(distance) else distance
+
+    def _find_scratch(self, array: np.ndarray) -> np.ndarray:
+        """Return room for an array of this shape. All shapes share one block, which thus stays in the CPU's cache."""
+        view = self._scratch_views.get(array.shape)
+        if view is None:
+            if self._scratch.size < array.size:
+                self._scratch = np.empty(array.size, FLOAT32)
+                self._scratch_views.clear()
+            view = self._scratch_views[array.shape] = self._scratch[: array.size].reshape(array.shape)
+        return view
+
+
+def _round(array: np.ndarray, size: float) -> float:
+    """Return the distance that one rounding of each value makes, in an array with the norm ``size``."""
+    return ROUNDING * _finite(size) if array.dtype.kind == "f" else 0.0
 
 
 def _finite(number: float) -> float:

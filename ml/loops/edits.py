@@ -6,8 +6,7 @@ that changes nothing, or is undone before it matters, is no fault. The log of wr
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any
 
 import numpy as np
@@ -20,6 +19,8 @@ from solvent.ml.loops.errors import Edit, Fault, Line, find_line
 MAX_WRITES = 100_000
 LOADED_STATE = "load_state_dict"
 """In the log, the key of the line that has loaded the optimizer's state."""
+ZEROED = "zero_grad"
+"""In the log, the key of the line that has zeroed the gradients since they were copied."""
 EDITED_WEIGHT = (
     "the loop has changed the weight {} outside optimizer.step(), as an update by hand, a second optimizer or a "
     "rollback does. Only one optimizer from torch.optim may change the weights"
@@ -101,8 +102,13 @@ class HeldState:
 
     def find_fault(self, name: str, tensor: Tensor | None) -> Fault | None:
         """Return the fault if one tensor is not as it was left."""
-        if is_same(None if tensor is None else as_array(tensor), self._moved.get(name, self.arrays.get(name))):
-            return None
+        is_unchanged = is_same(None if tensor is None else as_array(tensor), self._get_copy(name))
+        return None if is_unchanged else self._describe_edit(name, tensor)
+
+    def _get_copy(self, name: str) -> np.ndarray | None:
+        return self._moved.get(name, self.arrays.get(name))
+
+    def _describe_edit(self, name: str, tensor: Tensor | None) -> Fault:
         cause = EDITED_WEIGHT if name in self.parameters else EDITED_BUFFER if name.startswith(MODEL) else EDITED_STATE
         loaded = None if name.startswith(MODEL) else self.log.lines.get(LOADED_STATE)
         return Edit(cause.format(name.partition(".")[2]), self.log.find(tensor) or loaded)
@@ -112,14 +118,14 @@ class HeldState:
         written = ((name, tensor) for name, tensor in self.parameters.items() if self.log.find(tensor))
         return next(filter(None, (self.find_fault(name, tensor) for name, tensor in written)), None)
 
-    def validate(self, mirrors: Mapping[str, Tensor]) -> None:
-        """Raise `Fault` if anything is not as it was left."""
+    def validate(self, mirrors: Mapping[str, Tensor], views: Arrays) -> None:
+        """Raise `Fault` if anything is not as it was left. ``views`` are the arrays of the ``mirrors``."""
         for name, parameter in self.parameters.items():
             if mirrors.get(name) is not parameter:
                 raise Edit(f"the loop has replaced or removed the weight {name.removeprefix(MODEL)} of the model")
         for name in {**self.arrays, **mirrors}:
-            if fault := self.find_fault(name, mirrors.get(name)):
-                raise fault
+            if not is_same(views.get(name), self._get_copy(name)):
+                raise self._describe_edit(name, mirrors.get(name))
         counters = self._read_counters(mirrors)
         for name, key in () if counters == self.counters else self.counters | counters:
             if counters.get((name, key)) != self.counters.get((name, key)):
@@ -171,19 +177,26 @@ class HeldGradients:
     def keep(self) -> None:
         """Copy the gradients."""
         earlier, self._arrays = self._arrays, {}
+        self._forget_lines()
         for name, parameter in self.trained.items():
-            self.log.lines.pop(("grad", id(parameter)), None)
             if (gradient := _read_gradient(parameter)) is not None:
-                self.log.lines.pop(get_storage(parameter.grad), None)
                 self._arrays[name] = earlier[name] if name in earlier else copy_array(gradient)
                 np.copyto(self._arrays[name], gradient)
+
+    def _forget_lines(self) -> None:
+        lines = self.log.lines
+        lines.pop(ZEROED, None)
+        for parameter in self.trained.values() if lines else ():
+            lines.pop(("grad", id(parameter)), None)
+            if parameter.grad is not None:
+                lines.pop(get_storage(parameter.grad), None)
 
     def find_fault(self) -> Fault | None:
         """Return the fault if a gradient differs from its copy."""
         for name, parameter in self.trained.items():
             if not is_same(_read_gradient(parameter), self._arrays.get(name)):
                 line = self.log.lines.get(("grad", id(parameter))) or self.log.find(parameter.grad)
-                return Edit(EDITED_GRADIENT.format(name.removeprefix(MODEL)), line)
+                return Edit(EDITED_GRADIENT.format(name.removeprefix(MODEL)), line or self.log.lines.get(ZEROED))
         return None
 
     def are_zero(self) -> bool:
@@ -195,15 +208,18 @@ class HeldGradients:
         """Return the 2-norm of all copies together."""
         return float(sum(float(np.vdot(array, array)) for array in self._arrays.values()) ** 0.5)
 
-    @contextmanager
-    def watching_hooks(self) -> Iterator[None]:
-        """Set `fault` if a parameter's hook changes its gradient in this block."""
-        with ExitStack() as stack:
+    def run_watched(self, backward: Callable[[], Any]) -> None:
+        """Run a backward pass, and set `fault` if a parameter's hook changes its gradient."""
+        originals = []
+        try:
             for name, parameter in self.trained.items():
                 for hooks in filter(None, (parameter._backward_hooks, parameter._post_accumulate_grad_hooks)):
-                    stack.callback(_restore_hooks, hooks, dict(hooks))
+                    originals.append((hooks, dict(hooks)))
                     hooks.update({key: self.watch(hook, name.removeprefix(MODEL)) for key, hook in hooks.items()})
-            yield
+            backward()
+        finally:
+            for hooks, original in originals:
+                _restore_hooks(hooks, original)
 
     def watch(self, hook: Callable[[Tensor], Any], subject: str) -> Callable[[Tensor], Any]:
         """Wrap a hook that is given a gradient, or the parameter that has it, so that it sets `fault`."""

@@ -267,6 +267,7 @@ class Batches:
     constant of the program until it changes.
     """
 
+    compiling: Callable[[], AbstractContextManager[object]]
     _variants: dict[Recipe, _Variant] = field(default_factory=dict)
 
     def build(self, playback: Playback, clip_norm: float | None) -> LiveBatch:
@@ -285,7 +286,7 @@ class Batches:
 
         names = {place: name for place, name in variant.names.items() if place not in constants}
         fields = {name: _as_array(data[place]) for place, name in names.items()}
-        return LiveBatch((variant.number, len(constants)), compute_loss, fields, clip_norm)
+        return LiveBatch((variant.number, len(constants)), compute_loss, fields, clip_norm, compiling=self.compiling)
 
     def explain_variety(self, playback: Playback) -> Fault:
         """Return how a pass that needs a program too many differs from the latest other one."""

@@ -6,12 +6,10 @@ that is being recorded, and the last recording to end removes them.
 
 from __future__ import annotations
 
-import signal
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import wraps
-from types import FrameType
 from typing import Any, Protocol
 
 import torch
@@ -45,6 +43,9 @@ class Observer(Protocol):
         self, clip: Original, parameters: Any, max_norm: float, total_norm: Tensor, foreach: Any = None
     ) -> None:
         """Clip gradients."""
+
+    def on_zeroing(self, owner: object) -> bool:
+        """Note that the loop zeroes the gradients of a module or an optimizer. Returns whether that is all to know."""
 
     def on_state_dict(self, owner: object) -> None:
         """Note that the loop reads a module's state."""
@@ -143,29 +144,6 @@ def watching(watch: Watch) -> Iterator[None]:
 
 
 @contextmanager
-def delaying_interrupt() -> Iterator[None]:
-    """Let Ctrl-C take effect when this block ends, or at once if it is pressed again."""
-    handler = signal.getsignal(signal.SIGINT)
-    if not callable(handler) or threading.current_thread() is not threading.main_thread():
-        yield
-        return
-    delayed = []
-
-    def delay(number: int, frame: FrameType | None) -> None:
-        delayed.append(number)
-        if len(delayed) > 1:
-            handler(number, frame)
-
-    signal.signal(signal.SIGINT, delay)
-    try:
-        yield
-    finally:
-        signal.signal(signal.SIGINT, handler)
-    if len(delayed) == 1:
-        handler(signal.SIGINT, None)
-
-
-@contextmanager
 def _patching() -> Iterator[None]:
     call: Original = nn.Module._call_impl
     orthogonalize = _muon._zeropower_via_newtonschulz
@@ -188,8 +166,15 @@ def _patching() -> Iterator[None]:
     def clip(watch: Watch, original: Original, /, *args: Any, **kwargs: Any) -> Any:
         return watch.run_unseen(watch.observer.on_clipping, original, *args, **kwargs)
 
+    def zero(watch: Watch, original: Original, owner: object, /, *args: Any, **kwargs: Any) -> Any:
+        if watch.observer.on_zeroing(owner):
+            return watch.run_unseen(original, owner, *args, **kwargs)
+        return original(owner, *args, **kwargs)
+
     replacements: list[tuple[Any, str, Callable[..., Any]]] = [
         (nn.Module, "state_dict", read_state),
+        (nn.Module, "zero_grad", zero),
+        (torch.optim.Optimizer, "zero_grad", zero),
         (clip_grad, "_clip_grads_with_norm_", clip),  # the loop may have imported `clip_grad_norm_` by name
         (nn.utils, "clip_grads_with_norm_", clip),  # which Accelerate calls
         (clip_grad, "_get_total_norm", unseen),

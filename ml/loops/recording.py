@@ -15,11 +15,12 @@ from solvent.ml.capture.host.user_code import find_users_error
 from solvent.ml.live.interface import LiveSetup, open_training
 from solvent.ml.live.mirrors import MODEL, find_different, list_mirrors
 from solvent.ml.live.ownership import choose_sibling
-from solvent.ml.loops.edits import LOADED_STATE, WriteLog, as_array, get_storage, is_same
+from solvent.ml.loops.edits import LOADED_STATE, ZEROED, WriteLog, as_array, get_storage, is_same
 from solvent.ml.loops.errors import Edit, Fault, Line, LoopRefused, find_line
 from solvent.ml.loops.functions import AVERAGING, Function, describe, list_tensors
+from solvent.ml.loops.interrupts import DelayedInterrupt
 from solvent.ml.loops.masks import Masks
-from solvent.ml.loops.patches import Original, Watch, delaying_interrupt, watching
+from solvent.ml.loops.patches import Original, Watch, watching
 from solvent.ml.loops.tape import Tape
 from solvent.ml.loops.updates import Updates
 from solvent.ml.turns import taking_turn
@@ -151,6 +152,13 @@ class Recording:
         with self._refusing():
             self.updates.run_clipping(run, listed, float(max_norm), float(total_norm))
 
+    def on_zeroing(self, owner: object) -> bool:
+        """Note one line for all gradients, if the model or its optimizer zeroes them. Returns whether it does."""
+        is_own = owner is self.optimizer or owner is self.model
+        if is_own:
+            self._log.lines[ZEROED] = find_line()
+        return is_own
+
     def on_state_dict(self, owner: object) -> None:
         """Save the exact state if the loop may be writing a checkpoint, which needs the optimizer's state if any."""
         is_checkpoint = owner is self.optimizer or (owner is self.model and not any(self.optimizer.state.values()))
@@ -186,7 +194,7 @@ class Recording:
         optimizer: Any = self.optimizer
         optimizer._optimizer_step_pre_hooks.move_to_end(self._step_hooks[0])
         optimizer._optimizer_step_post_hooks.move_to_end(self._step_hooks[1], last=False)
-        with delaying_interrupt(), self._refusing():
+        with DelayedInterrupt(), self._refusing():
             self._begin().run_backward(self._tape, losses, backward)
         return None
 
@@ -195,7 +203,7 @@ class Recording:
         with torch.enable_grad():
             loss = None if closure is None else closure()
         with ExitStack() as stack:
-            stack.enter_context(delaying_interrupt())  # half a step would leave weights that no folder can have
+            stack.enter_context(DelayedInterrupt())  # half a step would leave weights that no folder can have
             if self._watch.stop():  # unless another thread has called the step
                 stack.callback(self._watch.start)
             self._begin_step()

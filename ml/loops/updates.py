@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
@@ -61,7 +61,7 @@ class Updates:
             for path, module in self.model.named_modules()
             for key in module._buffers
         ]
-        self._batches = Batches()
+        self._batches = Batches(self._hiding_hooks)
         self._pending: list[Pass] = []
         self._dropped: Pass | None = None
         """The changes of buffers by passes whose gradients the loop has dropped."""
@@ -72,6 +72,9 @@ class Updates:
         """Whether the clipping has changed the gradients."""
         self._playbacks: list[Playback] = []
         self._mirrors: dict[str, Tensor] = {}
+        self._views: dict[str, np.ndarray] = {}
+        """The arrays of the mirrors."""
+        self._addresses: list[int] = []
         self._exact_loss = 0.0
 
     @property
@@ -100,8 +103,7 @@ class Updates:
             raise Fault(CLIPPED_EARLY)
         self._clip_norm = None
 
-        with self.gradients.watching_hooks():
-            backward()
+        self.gradients.run_watched(backward)
         self.gradients.keep()
         operands = [tape.read(loss) for loss in losses]
         assigned = self._rebind_buffers(tape)
@@ -151,32 +153,32 @@ class Updates:
         self._playbacks = [one.lay_out(steps + index, self._trained_ids) for index, one in enumerate(self._pending)]
         if fault := self.gradients.fault or self.gradients.find_fault():
             raise fault
-        self._mirrors = list_mirrors(self.model, self.optimizer)
-        self.held.validate(self._mirrors)
+        self._list_mirrors()
+        self.held.validate(self._mirrors, self._views)
         if not math.isfinite(sum(one.value for one in self._pending)):
             raise Fault(DIVERGED.format("the loss"))
 
         batches = [self._batches.build(playback, self._clip_norm) for playback in self._playbacks]
-        with self._hiding_hooks():
-            for batch in batches if len(batches) > 1 else ():  # they may give different parameters a gradient
-                self.training.prepare(batch, len(batches))
-            for position, (batch, playback) in enumerate(zip(batches, self._playbacks, strict=True)):
-                try:
-                    metrics = self.training.step(batch, position, len(batches))
-                except TooManyPrograms:
-                    fault = self._batches.explain_variety(playback)
-                    raise Fault(TOO_MANY_PROGRAMS.format(fault), fault.line) from None
+        for batch in batches if len(batches) > 1 else ():  # they may give different parameters a gradient
+            self.training.prepare(batch, len(batches))
+        for position, (batch, playback) in enumerate(zip(batches, self._playbacks, strict=True)):
+            try:
+                metrics = self.training.step(batch, position, len(batches))
+            except TooManyPrograms:
+                fault = self._batches.explain_variety(playback)
+                raise Fault(TOO_MANY_PROGRAMS.format(fault), fault.line) from None
         self._exact_loss = metrics["loss"].item()
         return True
 
     def end_step(self) -> None:
         """Compare PyTorch's update with the exact one, and replace it."""
-        mirrors, exact = self._mirrors, self.training.state()
-        if self.held.has_other_moments(mirrors):
-            mirrors = list_mirrors(self.model, self.optimizer)
+        if self.held.has_other_moments(self._mirrors) or self._addresses != _list_addresses(self._mirrors):
+            self._list_mirrors()
+        mirrors = self._mirrors
+        exact = self.training.state()
         changing = self.trained.keys() | self.changed_buffers
         names = [name for name in mirrors if name in changing or (name in exact and not name.startswith(MODEL))]
-        changed = {name: as_array(mirrors[name]) for name in names}
+        changed = {name: self._views[name] for name in names}
         own = changed | {LOSS: np.array(sum(one.value for one in self._pending), np.float32)}
         reference = Reference(self.held, mirrors, self.trained, self._playbacks, self._clip_norm, self.streams)
         self.comparison.validate(own, {**exact, LOSS: np.array(self._exact_loss, np.float32)}, reference)
@@ -185,6 +187,11 @@ class Updates:
         self.count += 1
         self._masks = {}
         self._pending, self._playbacks, self._clip_norm, self._has_clipped = [], [], None, False
+
+    def _list_mirrors(self) -> None:
+        self._mirrors = list_mirrors(self.model, self.optimizer)
+        self._views = {name: as_array(tensor) for name, tensor in self._mirrors.items()}
+        self._addresses = _list_addresses(self._mirrors)
 
     def _drop_pending(self) -> None:
         for one in self._pending:
@@ -225,3 +232,8 @@ class Updates:
                     stack.callback(parameter.requires_grad_, False)
                     parameter.requires_grad_()
             yield
+
+
+def _list_addresses(mirrors: Mapping[str, Tensor]) -> list[int]:
+    """Return where the tensors lie. An optimizer may give a weight other memory, by assigning its ``data``."""
+    return list(map(Tensor.data_ptr, mirrors.values()))
