@@ -39,8 +39,8 @@ class Cut(NamedTuple):
         return tuple(map(slice, (self.rows, *self.row_shape)))
 
     def to_rows(self, array: np.ndarray) -> np.ndarray:
-        """Copy a field into rows. Raises `StepRefused` if its integers do not fit."""
-        rows = array.astype(DTYPES[self.dtype], order="C").reshape(-1)
+        """Return a field as rows; a copy, unless it is read-only. Raises `StepRefused` if its integers do not fit."""
+        rows = array.astype(DTYPES[self.dtype], order="C", copy=array.flags.writeable).reshape(-1)
         if array.dtype.kind in "iu" and array.dtype != rows.dtype and (rows != array.reshape(-1)).any():
             try:
                 narrow(self.name, array)

@@ -73,7 +73,8 @@ class LiveBatch(NamedTuple):
     loss: Loss
     """Is only called to compile. It finds the modules in the modes that they have at that call of `step`."""
     fields: Mapping[str, np.ndarray]
-    """Arrays of any shapes, also without axes. They are copied. The loss gets floats as float32."""
+    """Arrays of any shapes, also without axes. They are copied, unless they are read-only. The loss gets floats as
+    float32."""
     clip_norm: float | None = None
     weight: float = 1.0
     """The factor of this loss in its update."""

@@ -15,6 +15,7 @@ from torch import Tensor, nn
 
 from solvent.ml.live.mirrors import MODEL, list_mirrors
 from solvent.ml.loops.errors import Edit, Fault, Line, find_line
+from solvent.ml.loops.views import as_array
 
 MAX_WRITES = 100_000
 LOADED_STATE = "load_state_dict"
@@ -38,11 +39,6 @@ HOOK = "a hook has changed the gradient of {}. A hook may only read gradients"
 Arrays = Mapping[str, np.ndarray]
 Counters = dict[tuple[str, str], Any]
 """The numbers of an optimizer's state, such as ``step``, by a parameter's name in the state and their own."""
-
-
-def as_array(tensor: Tensor) -> np.ndarray:
-    """Return a view of a tensor's memory; for bfloat16, which NumPy lacks, a copy."""
-    return (tensor.float() if tensor.dtype is torch.bfloat16 else tensor).numpy(force=True)
 
 
 def copy_array(array: np.ndarray) -> np.ndarray:
@@ -132,12 +128,6 @@ class HeldState:
                 value = self.optimizer.state.get(self.parameters[name], {}).get(key)
                 line = self.log.find(value) if isinstance(value, Tensor) else None
                 raise Edit(EDITED_STATE.format(f"{name.removeprefix(MODEL)} ({key})"), line)
-
-    def has_other_moments(self, mirrors: Mapping[str, Tensor]) -> bool:
-        """Return whether the optimizer has created or replaced any state since ``mirrors`` were listed."""
-        mirrored = set(map(id, mirrors.values()))
-        values = (value for state in self.optimizer.state.values() for value in state.values() if value is not None)
-        return sum(id(value) not in mirrored for value in values) != len(self.counters)
 
     def note_moved(self, buffers: Mapping[str, Tensor]) -> None:
         """Note the values that a pass has given to buffers."""

@@ -43,7 +43,7 @@ NORMALIZATIONS = frozenset({"batch_norm", "instance_norm"})
 CONSTRUCTORS = frozenset({"tensor", "as_tensor", "asarray", "new_tensor"})
 UNINITIALIZED = frozenset({"empty", "empty_like", "new_empty"})
 PLAIN = frozenset({int, float, bool, str, type(None), type(...), range, torch.dtype, torch.device})
-SEQUENCES, ARRAYS = (tuple, list), (Tensor, np.ndarray)
+SEQUENCES = (tuple, list)
 SLOT = object()
 """The place of a tensor in frozen arguments."""
 
@@ -125,12 +125,16 @@ def freeze(value: Any, tensors: list[Tensor]) -> Any:
     """Return arguments as nested tuples, each led by its type. Tensors and arrays are moved to ``tensors``."""
     if type(value) in PLAIN:
         return value
+    if isinstance(value, Tensor):
+        tensors.append(value)
+        return SLOT
     if isinstance(value, SEQUENCES):
-        return (tuple if isinstance(value, tuple) else list, *[freeze(item, tensors) for item in value])
+        items = [item if type(item) in PLAIN else freeze(item, tensors) for item in value]
+        return (tuple if isinstance(value, tuple) else list, *items)
     if isinstance(value, dict):
         return (dict, *[(tuple, key, freeze(item, tensors)) for key, item in value.items()])
-    if isinstance(value, ARRAYS):
-        tensors.append(torch.from_numpy(value.copy()) if isinstance(value, np.ndarray) else value)
+    if isinstance(value, np.ndarray):
+        tensors.append(torch.from_numpy(value.copy()))
         return SLOT
     if isinstance(value, slice):
         return (slice, *[freeze(item, tensors) for item in (value.start, value.stop, value.step)])

@@ -16,11 +16,11 @@ from torch import Tensor, nn
 
 from solvent.ml.live.interface import LiveBatch
 from solvent.ml.live.mirrors import MODEL, list_mirrors
-from solvent.ml.loops.edits import as_array
 from solvent.ml.loops.errors import Fault, Line
 from solvent.ml.loops.functions import Function, list_tensors, thaw
 from solvent.ml.loops.masks import Masks, Streams
 from solvent.ml.loops.tape import Call, Data, Operand, Own, Result
+from solvent.ml.loops.views import as_array
 
 UNSEEN_PATH = (
     "the loss depends on the model through a tensor that Solvent did not see computed: one of an earlier update, of "
@@ -328,4 +328,6 @@ def _as_constant(data: Data) -> Tensor | float:
 def _as_array(data: Data) -> np.ndarray:
     if not isinstance(data.value, Tensor):
         return np.array(data.value, np.float32)
-    return as_array(data.value.float() if data.value.is_floating_point() else data.value)
+    array = as_array(data.value.float() if data.value.is_floating_point() else data.value)
+    array.flags.writeable = False  # it is the tape's own copy, so the training need not make another
+    return array

@@ -15,7 +15,7 @@ from solvent.ml.capture.host.user_code import find_users_error
 from solvent.ml.live.interface import LiveSetup, open_training
 from solvent.ml.live.mirrors import MODEL, find_different, list_mirrors
 from solvent.ml.live.ownership import choose_sibling
-from solvent.ml.loops.edits import LOADED_STATE, ZEROED, WriteLog, as_array, get_storage, is_same
+from solvent.ml.loops.edits import LOADED_STATE, ZEROED, WriteLog, get_storage, is_same
 from solvent.ml.loops.errors import Edit, Fault, Line, LoopRefused, find_line
 from solvent.ml.loops.functions import AVERAGING, Function, describe, list_tensors
 from solvent.ml.loops.interrupts import DelayedInterrupt
@@ -23,6 +23,7 @@ from solvent.ml.loops.masks import Masks
 from solvent.ml.loops.patches import Original, Watch, watching
 from solvent.ml.loops.tape import Tape
 from solvent.ml.loops.updates import Updates
+from solvent.ml.loops.views import as_array
 from solvent.ml.turns import taking_turn
 from solvent.runtime.errors import SolventError
 from solvent.text.terminal import print_line

@@ -12,9 +12,10 @@ import torch
 from torch import Tensor
 
 from solvent.ml.live.mirrors import MODEL
-from solvent.ml.loops.edits import HeldState, as_array
+from solvent.ml.loops.edits import HeldState
 from solvent.ml.loops.masks import Streams
 from solvent.ml.loops.passes import Playback
+from solvent.ml.loops.views import as_array
 
 LOSS = "loss"
 """The name of an update's loss among the tensors of its result."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
@@ -14,12 +14,13 @@ from torch import Tensor
 from solvent.ml.live.interface import LiveTraining, TooManyPrograms
 from solvent.ml.live.mirrors import MODEL, list_mirrors
 from solvent.ml.loops.comparison import DIVERGED, Comparison
-from solvent.ml.loops.edits import HeldGradients, HeldState, WriteLog, as_array
+from solvent.ml.loops.edits import HeldGradients, HeldState, WriteLog
 from solvent.ml.loops.errors import Edit, Fault, find_line
 from solvent.ml.loops.masks import Masks, Streams
 from solvent.ml.loops.passes import Batches, Pass, Playback
 from solvent.ml.loops.reference import LOSS, Reference
 from solvent.ml.loops.tape import Operand, Tape
+from solvent.ml.loops.views import Views
 from solvent.ml.patching import assigning
 from solvent.runtime.vm.plan import MAX_PROGRAMS
 
@@ -71,10 +72,7 @@ class Updates:
         self._has_clipped = False
         """Whether the clipping has changed the gradients."""
         self._playbacks: list[Playback] = []
-        self._mirrors: dict[str, Tensor] = {}
-        self._views: dict[str, np.ndarray] = {}
-        """The arrays of the mirrors."""
-        self._addresses: list[int] = []
+        self._views = Views(self.model, self.optimizer)
         self._exact_loss = 0.0
 
     @property
@@ -153,8 +151,8 @@ class Updates:
         self._playbacks = [one.lay_out(steps + index, self._trained_ids) for index, one in enumerate(self._pending)]
         if fault := self.gradients.fault or self.gradients.find_fault():
             raise fault
-        self._list_mirrors()
-        self.held.validate(self._mirrors, self._views)
+        self._views.refresh()
+        self.held.validate(self._views.mirrors, self._views.arrays)
         if not math.isfinite(sum(one.value for one in self._pending)):
             raise Fault(DIVERGED.format("the loss"))
 
@@ -172,13 +170,12 @@ class Updates:
 
     def end_step(self) -> None:
         """Compare PyTorch's update with the exact one, and replace it."""
-        if self.held.has_other_moments(self._mirrors) or self._addresses != _list_addresses(self._mirrors):
-            self._list_mirrors()
-        mirrors = self._mirrors
+        self._views.refresh()
+        mirrors = self._views.mirrors
         exact = self.training.state()
         changing = self.trained.keys() | self.changed_buffers
         names = [name for name in mirrors if name in changing or (name in exact and not name.startswith(MODEL))]
-        changed = {name: self._views[name] for name in names}
+        changed = {name: self._views.arrays[name] for name in names}
         own = changed | {LOSS: np.array(sum(one.value for one in self._pending), np.float32)}
         reference = Reference(self.held, mirrors, self.trained, self._playbacks, self._clip_norm, self.streams)
         self.comparison.validate(own, {**exact, LOSS: np.array(self._exact_loss, np.float32)}, reference)
@@ -187,11 +184,6 @@ class Updates:
         self.count += 1
         self._masks = {}
         self._pending, self._playbacks, self._clip_norm, self._has_clipped = [], [], None, False
-
-    def _list_mirrors(self) -> None:
-        self._mirrors = list_mirrors(self.model, self.optimizer)
-        self._views = {name: as_array(tensor) for name, tensor in self._mirrors.items()}
-        self._addresses = _list_addresses(self._mirrors)
 
     def _drop_pending(self) -> None:
         for one in self._pending:
@@ -232,8 +224,3 @@ class Updates:
                     stack.callback(parameter.requires_grad_, False)
                     parameter.requires_grad_()
             yield
-
-
-def _list_addresses(mirrors: Mapping[str, Tensor]) -> list[int]:
-    """Return where the tensors lie. An optimizer may give a weight other memory, by assigning its ``data``."""
-    return list(map(Tensor.data_ptr, mirrors.values()))
