@@ -121,7 +121,8 @@ def compile_further(setup: LiveSetup, batch: LiveBatch, variant: Variant, format
 @contextmanager
 def _tracing(setup: LiveSetup, batch: LiveBatch, variant: Variant) -> Iterator[Compilation]:
     """Trace a step and run the passes. The user's objects are traceable in this block, and unchanged afterwards."""
-    model, optimizer = setup.model, setup.optimizer
+    model = setup.model
+    optimizer = setup.optimizer
     cuts = cut_fields(batch.fields)
     example = Dataset({cut.name: np.zeros((1, *cut.shape), DTYPES[cut.dtype]) for cut in cuts})
     objective = _build_objective(setup, batch, cuts)

@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -26,6 +27,7 @@ __all__ = [
     "StepRefused",
     "TaskTooLarge",
     "TooManyPrograms",
+    "certify_beside",
     "open_training",
     "replacing_training",
 ]
@@ -82,6 +84,17 @@ class LiveTraining(Protocol):
 
     def close(self) -> None:
         """Free the memory, and the files of the finished task's bundle. The journal stays for `resume`."""
+
+
+def certify_beside(training: LiveTraining, updates: int) -> Path:
+    """Certify a training's first ``updates`` in a new folder beside its own, and return that. Raises as `finish`."""
+    folder = training.setup.certify
+    assert folder is not None
+    name = f"{folder.name}-until-update-{updates}"
+    siblings = (folder.with_name(name if attempt == 1 else f"{name}-{attempt}") for attempt in itertools.count(1))
+    sibling = next(sibling for sibling in siblings if not sibling.exists())
+    training.finish(updates, sibling)
+    return sibling
 
 
 Opener = Callable[[LiveSetup], LiveTraining]

@@ -76,7 +76,8 @@ class Disk:
         needs = [(journal.folder, rows, 0)]
         if certify is not None:
             needs.append((_find_existing(certify), rows * self._setup.include_data, 2 * weights))
-        growing, fixed = Counter[int](), Counter[int]()
+        growing = Counter[int]()
+        fixed = Counter[int]()
         for path, samples, others in needs:
             growing[path.stat().st_dev] += samples
             fixed[path.stat().st_dev] += others

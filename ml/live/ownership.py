@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container
 from contextlib import suppress
-from itertools import count
 from pathlib import Path
 
 from solvent.certificates.records import Certified, verify_evidence
@@ -42,13 +41,6 @@ def validate_start(setup: LiveSetup, first: Bundle) -> None:
 def validate_result(folder: Path, final_roots: Container[bytes]) -> None:
     """The model must have ended in one of these states."""
     _validate(folder, lambda certified: certified.last.task.final_root in final_roots)
-
-
-def choose_sibling(folder: Path, updates: int) -> Path:
-    """Return a new folder beside ``folder`` for a training that ended early."""
-    name = f"{folder.name}-until-update-{updates}"
-    siblings = (folder.with_name(name if attempt == 1 else f"{name}-{attempt}") for attempt in count(1))
-    return next(sibling for sibling in siblings if not sibling.exists())
 
 
 def _validate(folder: Path | None, may_be_own: Callable[[Certified], bool]) -> None:

@@ -124,7 +124,8 @@ class Shelf:
             self._known += len(rows)
 
     def _grow(self, size: int) -> None:
-        old, known = self._slots, self._known
+        old = self._slots
+        known = self._known
         with tempfile.TemporaryFile(dir=self.file.path.parent) as file:
             file.truncate(size * SLOT.itemsize)
             self._known, self._slots = 0, np.frombuffer(mmap.mmap(file.fileno(), 0), SLOT)
@@ -164,7 +165,8 @@ class Shelf:
 def _find_first_equal(entries: np.ndarray) -> np.ndarray:
     """Return for each entry the place of the first one with the same hash."""
     order = np.lexsort((entries["low"], entries["high"]))
-    high, low = entries["high"][order], entries["low"][order]
+    high = entries["high"][order]
+    low = entries["low"][order]
     begins = np.concatenate([[True], (high[1:] != high[:-1]) | (low[1:] != low[:-1])])
     firsts = np.empty(len(entries), np.int64)
     firsts[order] = order[begins][np.cumsum(begins) - 1]

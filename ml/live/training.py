@@ -81,7 +81,8 @@ class LiveRun:
             prune_journals(math.inf)  # the saved ones stay until `resume` has looked at them
             folder, lock = create_folder()
         else:
-            folder, lock = Path(tempfile.mkdtemp(prefix="solvent-")), None
+            folder = Path(tempfile.mkdtemp(prefix="solvent-"))
+            lock = None
         self._leave = weakref.finalize(self, _leave, folder, lock, os.getpid())
         self._journal = Journal(folder)
         self._catalog = Catalog(self.setup, self._journal)
@@ -182,7 +183,8 @@ class LiveRun:
 
     def _make_room(self, program: LiveProgram, rows: list[np.ndarray]) -> int:
         """Return a program's place in the plan, which gets it if necessary. Raises `StepRefused`."""
-        journal, engine = self._journal, self._engine
+        journal = self._journal
+        engine = self._engine
         assert engine is not None
         if journal.is_block_full:
             with _writing(journal):

@@ -25,12 +25,19 @@ ROUNDING = 2.0**-23
 BUDGET = 1e-3
 """The sum of a tensor's gaps that nothing has explained. A gap is the distance beyond one rounding of each value, as a
 share between 0 and 1 of the tensor's movement in its update."""
-USUAL_FACTOR, USUAL_DECAY, USUAL_LIMIT = 4.0, 0.98, 0.02
-"""A few times an explained gap is not summed, for a while. Above the limit, two repetitions in a row must show it."""
-LOOP_TOLERANCE, EXACT_TOLERANCE = 1e-4, 1e-3
-"""The gaps from the repetition to the loop, and from the loop to the exact update, that need no explanation."""
+USUAL_FACTOR = 4.0
+"""So many times an explained gap is *usual*, and is not summed."""
+USUAL_DECAY = 0.98
+"""What each update leaves of a usual gap."""
+USUAL_LIMIT = 0.02
+"""A larger gap is only usual if two repetitions in a row have shown it."""
+LOOP_TOLERANCE = 1e-4
+"""The gap from the repetition to the loop that needs no explanation."""
+EXACT_TOLERANCE = 1e-3
+"""The same from the loop to the exact update."""
 SPREAD_FACTOR = 4.0
-LOOP_TRIALS, EXACT_TRIALS = 12, 32
+LOOP_TRIALS = 12
+EXACT_TRIALS = 32
 OTHER_THAN_TAPE = (
     "the loop's update of {} differs by {:.2%} from what its calls of PyTorch give. Something else has changed a "
     "gradient, a weight or a buffer: a backward hook, a write through NumPy, or a forward pass under no_grad in "

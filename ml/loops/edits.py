@@ -26,6 +26,10 @@ EDITED_WEIGHT = (
     "the loop has changed the weight {} outside optimizer.step(), as an update by hand, a second optimizer or a "
     "rollback does. Only one optimizer from torch.optim may change the weights"
 )
+RENORMALIZED = (
+    "the forward pass has changed the weight {}, since its embedding has max_norm. Only optimizer.step() may change "
+    "weights: leave out max_norm, and scale the embedding's output instead, as with normalize()"
+)
 EDITED_BUFFER = (
     "the loop has changed the buffer {} outside the forward pass of a training batch. If batch norm did that in an "
     "evaluation, call model.eval() first"
@@ -48,13 +52,13 @@ def copy_array(array: np.ndarray) -> np.ndarray:
     return np.ndarray(array.shape, array.dtype, bytearray(array.data))
 
 
-def is_same(one: np.ndarray | None, other: np.ndarray | None) -> bool:
+def is_same(array: np.ndarray | None, other: np.ndarray | None) -> bool:
     """Return whether two arrays have equal values, or are both missing. The ``other`` may be from `copy_array`."""
-    if one is None or other is None:
-        return one is other
+    if array is None or other is None:
+        return array is other
     memory: object = other.base
-    is_alike = type(memory) is bytearray and one.shape == other.shape and one.flags.c_contiguous
-    return (is_alike and memory == one.data) or np.array_equal(one, other, equal_nan=True)
+    is_alike = type(memory) is bytearray and array.shape == other.shape and array.flags.c_contiguous
+    return (is_alike and memory == array.data) or np.array_equal(array, other, equal_nan=True)
 
 
 def get_storage(tensor: Tensor | None) -> int | None:
@@ -89,7 +93,7 @@ class HeldState:
         self.model = model
         self.optimizer = optimizer
         self.log = log
-        self.parameters: dict[str, Tensor] = {MODEL + name: one for name, one in model.named_parameters()}
+        self.parameters: dict[str, Tensor] = {MODEL + name: parameter for name, parameter in model.named_parameters()}
         mirrors = list_mirrors(model, optimizer)
         self.arrays = {name: copy_array(as_array(tensor)) for name, tensor in mirrors.items()}
         self.counters = self._read_counters(mirrors)
@@ -105,9 +109,17 @@ class HeldState:
         return self._moved.get(name, self.arrays.get(name))
 
     def _describe_edit(self, name: str, tensor: Tensor | None) -> Fault:
-        cause = EDITED_WEIGHT if name in self.parameters else EDITED_BUFFER if name.startswith(MODEL) else EDITED_STATE
-        loaded = None if name.startswith(MODEL) else self.log.lines.get(LOADED_STATE)
-        return Edit(cause.format(name.partition(".")[2]), self.log.find(tensor) or loaded)
+        line = self.log.find(tensor)
+        if not name.startswith(MODEL):
+            cause = EDITED_STATE
+            line = line or self.log.lines.get(LOADED_STATE)
+        elif name not in self.parameters:
+            cause = EDITED_BUFFER
+        elif line is None and _has_max_norm(self.model, tensor):
+            cause = RENORMALIZED
+        else:
+            cause = EDITED_WEIGHT
+        return Edit(cause.format(name.partition(".")[2]), line)
 
     def find_logged_fault(self) -> Fault | None:
         """Return the fault if a logged write has changed a weight."""
@@ -166,7 +178,8 @@ class HeldGradients:
 
     def keep(self) -> None:
         """Copy the gradients."""
-        earlier, self._arrays = self._arrays, {}
+        earlier = self._arrays
+        self._arrays = {}
         self._forget_lines()
         for name, parameter in self.trained.items():
             if (gradient := _read_gradient(parameter)) is not None:
@@ -229,6 +242,12 @@ class HeldGradients:
             return result
 
         return watched
+
+
+def _has_max_norm(model: nn.Module, weight: Tensor | None) -> bool:
+    """Return whether a weight is the table of an embedding that shortens the rows which it reads."""
+    embeddings = (layer for layer in model.modules() if isinstance(layer, nn.Embedding | nn.EmbeddingBag))
+    return any(layer.weight is weight and layer.max_norm is not None for layer in embeddings)
 
 
 def _read_gradient(parameter: Tensor) -> np.ndarray | None:

@@ -101,7 +101,8 @@ def describe(original: Callable[..., Any]) -> Function:
         is_read = not is_write and attribute not in VIEWS and attribute != "grad_fn"  # which may be given a hook
         return Function(original, attribute, None, is_read, is_write, False, False)
     name = full_name.strip("_").removeprefix("foreach_")
-    owner = next((one for one in (functional, torch, Tensor) if getattr(one, full_name, None) is original), None)
+    owners = (owner for owner in (functional, torch, Tensor) if getattr(owner, full_name, None) is original)
+    owner = next(owners, None)
     is_write = full_name in WRITING_OPERATORS or (full_name.endswith("_") and not full_name.endswith("__"))
     may_draw = name in SAMPLERS or name in RANDOM_LAYERS or "dropout" in name
     return Function(original, name, owner, full_name in READS, is_write, name in SAMPLERS, may_draw)

@@ -72,7 +72,8 @@ class Masks(SuppliedRandomNumbers):  # type: ignore[no-untyped-call]
         low, high = (-1 + 2.0**-24, 1.0) if name in NORMALS else (0.0, 1.0)
         if name == "uniform":
             given = dict(zip(("from", "to"), args[1:], strict=False))
-            low, high = given.get("from", low), given.get("to", high)
+            low = given.get("from", low)
+            high = given.get("to", high)
         elif name.startswith("randint"):
             bounds = [number for number in args if isinstance(number, int)]
             high = bounds[-1] - sum(bounds[:-1])

@@ -106,7 +106,8 @@ class Pass:
 
     def join(self, later: Pass) -> Pass:
         """Return the pass that does both."""
-        losses, writes = [*self.losses, *later.losses], [*self.writes, *later.writes]
+        losses = [*self.losses, *later.losses]
+        writes = [*self.writes, *later.writes]
         assigned = {**self.assigned, **later.assigned}
         return Pass(losses, writes, assigned, self.value + later.value, later.line, later.end)
 
@@ -149,12 +150,13 @@ class Pass:
 
 def _reaches(graph: Any, parameters: Container[int]) -> bool:
     """Return whether an autograd node leads to one of these parameters."""
-    seen, waiting = {graph}, [graph]
+    seen = {graph}
+    waiting = [graph]
     while waiting:
         node = waiting.pop()
         if id(getattr(node, "variable", None)) in parameters:
             return True
-        following = {one for one, _ in node.next_functions if one is not None} - seen
+        following = {parent for parent, _ in node.next_functions if parent is not None} - seen
         seen |= following
         waiting += following
     return False
@@ -275,13 +277,15 @@ class Batches:
         data = playback.data
         variant = self._variants.get(playback.recipe)
         if variant is None:
-            numbers = {place: float(one.value) for place, one in enumerate(data) if one.is_in_model}
+            numbers = {place: float(datum.value) for place, datum in enumerate(data) if datum.is_in_model}
             variant = self._variants[playback.recipe] = _Variant(len(self._variants), numbers, _name_fields(data))
         constants = {place: number for place, number in variant.constants.items() if data[place].value == number}
         variant.constants = constants
 
         def compute_loss(model: nn.Module, fields: dict[str, Tensor]) -> Tensor:
-            values = [fields[names[place]] if place in names else _as_constant(one) for place, one in enumerate(data)]
+            values = [
+                fields[names[place]] if place in names else _as_constant(datum) for place, datum in enumerate(data)
+            ]
             return playback.trace(model, values)
 
         names = {place: name for place, name in variant.names.items() if place not in constants}
@@ -291,7 +295,7 @@ class Batches:
     def explain_variety(self, playback: Playback) -> Fault:
         """Return how a pass that needs a program too many differs from the latest other one."""
         recipe = playback.recipe
-        other = next((one for one in reversed(self._variants) if one != recipe), recipe)
+        other = next((known for known in reversed(self._variants) if known != recipe), recipe)
         for own_type, other_type in zip(recipe.types, other.types, strict=False):
             if isinstance(own_type, tuple) and isinstance(other_type, tuple) and own_type[1] != other_type[1]:
                 shapes = f"{list(own_type[1])} after {list(other_type[1])}"
@@ -310,12 +314,12 @@ def _name_fields(data: Sequence[Data]) -> dict[int, str]:
     """Name data by type and rank, so that the programs of a task can share their fields."""
     counts: Counter[str] = Counter()
     names = {}
-    for place, one in enumerate(data):
-        kind = "model_number" if one.is_in_model else "number"
-        if isinstance(one.value, Tensor):
-            if not one.value.numel():
+    for place, datum in enumerate(data):
+        kind = "model_number" if datum.is_in_model else "number"
+        if isinstance(datum.value, Tensor):
+            if not datum.value.numel():
                 continue
-            kind = f"{_as_array(one).dtype}_{one.value.dim()}d"
+            kind = f"{_as_array(datum).dtype}_{datum.value.dim()}d"
         names[place] = f"{kind}_{counts[kind]}"
         counts[kind] += 1
     return names

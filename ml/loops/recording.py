@@ -12,9 +12,8 @@ import torch
 from torch import Tensor, nn
 
 from solvent.ml.capture.host.user_code import find_users_error
-from solvent.ml.live.interface import LiveSetup, open_training
+from solvent.ml.live.interface import LiveSetup, certify_beside, open_training
 from solvent.ml.live.mirrors import MODEL, find_different, list_mirrors
-from solvent.ml.live.ownership import choose_sibling
 from solvent.ml.loops.edits import LOADED_STATE, ZEROED, WriteLog, get_storage, is_same
 from solvent.ml.loops.errors import Edit, Fault, Line, LoopRefused, find_line
 from solvent.ml.loops.functions import AVERAGING, Function, describe, list_tensors
@@ -45,7 +44,8 @@ class Recording:
 
     def __init__(self, setup: LiveSetup) -> None:
         self.setup = setup
-        self.model, self.optimizer = setup.model, setup.optimizer
+        self.model = setup.model
+        self.optimizer = setup.optimizer
         with taking_turn():
             self.training = open_training(setup)
         self.updates: Updates | None = None
@@ -249,7 +249,7 @@ class Recording:
         if self.updates is None:
             with taking_turn():
                 buffers = self.model.named_buffers()
-                if not all(is_same(as_array(one), self._first_buffers.get(name)) for name, one in buffers):
+                if not all(is_same(as_array(buffer), self._first_buffers.get(name)) for name, buffer in buffers):
                     self.training.close()
                     self.training = open_training(self.setup)
                 self._first_buffers = {}
@@ -293,10 +293,11 @@ class Recording:
 
     def _set_buffers_back(self, updates: Updates) -> bool:
         """Undo an unfinished update's passes. Returns whether they, and only they, had changed the model."""
-        own, held = list_mirrors(self.model), updates.held
+        own = list_mirrors(self.model)
+        held = updates.held
         if any(name not in held.arrays or held.arrays[name].shape != tensor.shape for name, tensor in own.items()):
             return False
-        moved = {name: one for name, one in own.items() if not is_same(as_array(one), held.arrays[name])}
+        moved = {name: tensor for name, tensor in own.items() if not is_same(as_array(tensor), held.arrays[name])}
         for name, tensor in moved.items():
             is_in_pass = name not in held.parameters and self._tape.has_read(tensor)
             if self._log.find(tensor) or (not is_in_pass and held.find_fault(name, tensor)):
@@ -334,15 +335,15 @@ class Recording:
 
     def _certify_beside(self) -> str:
         """Certify the compared updates in a new folder. Returns a sentence on that; empty if there are none."""
-        done, folder = self._last or (self.updates.count if self.updates else 0), self.training.setup.certify
+        done = self._last or (self.updates.count if self.updates else 0)
+        folder = self.training.setup.certify
         if not done or folder is None:
             return ""
-        sibling = choose_sibling(folder, done)
         try:
             with taking_turn():
-                self.training.finish(done, sibling)
+                sibling = certify_beside(self.training, done)
         except (SolventError, OSError) as error:
-            return f"The training up to update {done:,} could not be certified in {sibling} either: {error}"
+            return f"The training up to update {done:,} could not be certified beside {folder} either: {error}"
         finally:
             with suppress(SolventError):  # the disk is full
                 self.training.save()  # the block may be run again, or a handler may write a checkpoint

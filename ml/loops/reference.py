@@ -51,7 +51,8 @@ class Reference:
 
     def measure_gradients(self) -> float:
         """Return the largest root mean square of one of the loop's gradients."""
-        gradients = (one.grad.to_dense() for one in self.trained.values() if one.grad is not None and one.numel())
+        weights = (weight for weight in self.trained.values() if weight.numel())
+        gradients = (weight.grad.to_dense() for weight in weights if weight.grad is not None)
         return max((gradient.detach().square().mean().sqrt().item() for gradient in gradients), default=0.0)
 
     def repeat(self, noise: Noise) -> dict[str, np.ndarray]:

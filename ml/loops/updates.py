@@ -46,11 +46,12 @@ class Updates:
 
     def __init__(self, training: LiveTraining, log: WriteLog) -> None:
         self.training = training
-        self.model, self.optimizer = training.setup.model, training.setup.optimizer
+        self.model = training.setup.model
+        self.optimizer = training.setup.optimizer
         self.held = HeldState(self.model, self.optimizer, log)
         optimized = {id(parameter) for group in self.optimizer.param_groups for parameter in group["params"]}
         parameters = self.held.parameters.items()
-        self.trained = {name: one for name, one in parameters if one.requires_grad and id(one) in optimized}
+        self.trained = {name: weight for name, weight in parameters if weight.requires_grad and id(weight) in optimized}
         self.gradients = HeldGradients(self.trained, log)
         self.comparison = Comparison()
         self.streams = Streams(training.setup.seed or 0)
@@ -78,7 +79,7 @@ class Updates:
     @property
     def changed_buffers(self) -> set[str]:
         """The buffers that the passes since the last update have changed."""
-        return {name for one in (*self._pending, self._dropped) if one is not None for name in one.changed}
+        return {name for done in (*self._pending, self._dropped) if done is not None for name in done.changed}
 
     def begin_masks(self) -> Masks:
         """Return the random numbers of the next step."""
@@ -112,7 +113,8 @@ class Updates:
             own = list_mirrors(self.model)
             self.held.note_moved({name: own[name] for name in latest.changed - self.trained.keys()})
         if self._dropped is not None:
-            latest, self._dropped = self._dropped.join(latest), None
+            latest = self._dropped.join(latest)
+            self._dropped = None
         while self._pending and latest.belongs_to(self._pending[-1], self.trained):
             latest = self._pending.pop().join(latest)
         self._pending.append(latest)
@@ -127,12 +129,13 @@ class Updates:
             raise fault
         clip()
         changes = not norm + 1e-6 <= max_norm
-        is_complete = all(id(one) in clipped or one.grad is None for one in self.trained.values())
+        is_complete = all(id(weight) in clipped or weight.grad is None for weight in self.trained.values())
         is_repeatable = is_complete and not self._has_clipped and 0 < max_norm < math.inf
         if is_repeatable and (
             not math.isfinite(norm) or math.isclose(norm, self.gradients.compute_norm(), rel_tol=1e-4)
         ):
-            self._clip_norm, self._has_clipped = max_norm, changes
+            self._clip_norm = max_norm
+            self._has_clipped = changes
         elif changes:
             raise Fault(OTHER_CLIPPING)
         if changes:
@@ -148,12 +151,12 @@ class Updates:
         if not self._pending:
             raise Fault(NO_BACKWARD)
         steps = self.training.steps
-        self._playbacks = [one.lay_out(steps + index, self._trained_ids) for index, one in enumerate(self._pending)]
+        self._playbacks = [done.lay_out(steps + index, self._trained_ids) for index, done in enumerate(self._pending)]
         if fault := self.gradients.fault or self.gradients.find_fault():
             raise fault
         self._views.refresh()
         self.held.validate(self._views.mirrors, self._views.arrays)
-        if not math.isfinite(sum(one.value for one in self._pending)):
+        if not math.isfinite(sum(done.value for done in self._pending)):
             raise Fault(DIVERGED.format("the loss"))
 
         batches = [self._batches.build(playback, self._clip_norm) for playback in self._playbacks]
@@ -176,19 +179,24 @@ class Updates:
         changing = self.trained.keys() | self.changed_buffers
         names = [name for name in mirrors if name in changing or (name in exact and not name.startswith(MODEL))]
         changed = {name: self._views.arrays[name] for name in names}
-        own = changed | {LOSS: np.array(sum(one.value for one in self._pending), np.float32)}
+        own = changed | {LOSS: np.array(sum(done.value for done in self._pending), np.float32)}
         reference = Reference(self.held, mirrors, self.trained, self._playbacks, self._clip_norm, self.streams)
         self.comparison.validate(own, {**exact, LOSS: np.array(self._exact_loss, np.float32)}, reference)
 
         self.held.overwrite(mirrors, changed, exact)
         self.count += 1
         self._masks = {}
-        self._pending, self._playbacks, self._clip_norm, self._has_clipped = [], [], None, False
+        self._pending = []
+        self._playbacks = []
+        self._clip_norm = None
+        self._has_clipped = False
 
     def _drop_pending(self) -> None:
-        for one in self._pending:
-            self._dropped = (one if self._dropped is None else self._dropped.join(one)).without_losses()
-        self._pending, self._clip_norm, self._has_clipped = [], None, False
+        for done in self._pending:
+            self._dropped = (done if self._dropped is None else self._dropped.join(done)).without_losses()
+        self._pending = []
+        self._clip_norm = None
+        self._has_clipped = False
         self.gradients.fault = None
 
     def _rebind_buffers(self, tape: Tape) -> dict[str, Operand]:
@@ -204,7 +212,7 @@ class Updates:
     def _validate_trained(self, optimized: Sequence[Tensor]) -> None:
         for parameter in optimized:
             if parameter.grad is not None and id(parameter) not in self._trained_ids:
-                names = (name for name, one in self.model.named_parameters() if one is parameter)
+                names = (name for name, weight in self.model.named_parameters() if weight is parameter)
                 line = self.held.log.lines.get(("requires_grad", id(parameter)))
                 raise Edit(UNFROZEN.format(next(names, f"of shape {list(parameter.shape)}")), line)
 

@@ -17,8 +17,7 @@ from solvent.ml.capture.model_folder.companions import find_processor
 from solvent.ml.capture.user_step.four_bit_layers import exposing_scales
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.errors import InvalidRequest, NoResult
-from solvent.ml.live.interface import LiveSetup, LiveTraining, open_training
-from solvent.ml.live.ownership import choose_sibling
+from solvent.ml.live.interface import LiveSetup, LiveTraining, certify_beside, open_training
 from solvent.ml.local.backend import EARLIER_UPDATE
 from solvent.ml.local.folders import LocalResult
 from solvent.ml.local.run import DIGEST, show_digest
@@ -57,7 +56,8 @@ def train_online(
     with exposing_scales(model), ExitStack() as stack:
 
         def open_own(optimizer: torch.optim.Optimizer) -> LiveTraining:
-            arguments, state = trainer.args, trainer.state
+            arguments = trainer.args
+            state = trainer.state
             setup = LiveSetup(
                 model,
                 optimizer,
@@ -90,10 +90,9 @@ def _certify(training: LiveTraining, certified: CertifiedFolder, submit: Callabl
     try:
         finished = training.finish(update, certified.path)
     except InvalidRequest as error:  # only its result tells this training from one with another reward
-        if certified.path is None:
+        if training.setup.certify is None:
             raise
-        sibling = choose_sibling(certified.path, update)
-        training.finish(update, sibling)
+        sibling = certify_beside(training, update)
         raise NoResult(f"{error}. This model is trained, and has a local certificate in {sibling}") from None
     if finished is None:
         return

@@ -225,7 +225,8 @@ class OnlineLoop:
                 tensor.copy_(copy_to_tensor(state[name]))
 
     def _validate_update(self) -> None:
-        trainer, update = self._trainer, self._update
+        trainer = self._trainer
+        update = self._update
         norm = self._trained.gradient_norm
         if norm is None or self._steps != len(self._batches):
             raise UnsupportedTrainer(f"the optimizer steps in the middle of update {update}; let only the trainer step")
@@ -300,7 +301,11 @@ def _only_training(trainer: Any) -> Iterator[None]:
         yield
 
     handler = trainer.callback_handler
-    kept = [one for one in handler.callbacks if not type(one).__module__.startswith("transformers.integrations.")]
+    kept = [
+        callback
+        for callback in handler.callbacks
+        if not type(callback).__module__.startswith("transformers.integrations.")
+    ]
     with (
         assigning(handler, callbacks=kept),
         assigning(trainer, log_completions=False),

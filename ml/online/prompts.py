@@ -124,7 +124,8 @@ def validate_rows(rows: list[dict[str, Any]]) -> None:
 
 def _read_rows(trainer: Any) -> Iterator[list[dict[str, Any]]]:
     """Yield all rows of a table, or those of a stream that the training reaches."""
-    dataset, arguments = trainer.train_dataset, trainer.args
+    dataset = trainer.train_dataset
+    arguments = trainer.args
     if hasattr(dataset, "__len__"):
         rows = iter(dataset)
         while chunk := list(islice(rows, ROWS_AT_ONCE)):

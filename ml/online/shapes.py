@@ -54,7 +54,8 @@ class ShapeChooser:
     def choose(self, needed: Shape) -> Shape:
         """Return the shape for the next batch, whose longest prompt and completion are ``needed``."""
         best = min((shape for shape in self._chosen if shape.holds(needed)), key=self._count_tokens)
-        is_first, self._has_begun = not self._has_begun, True
+        is_first = not self._has_begun
+        self._has_begun = True
         if len(self._chosen) >= self._max_programs:
             return best
         savings = {shape: self._count_tokens(best) - self._count_tokens(shape) for shape in self._candidates}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +16,7 @@ from solvent.certificates.weights import Leaf, name_model
 from solvent.formats.half_precision import split_name
 from solvent.formats.model_format import PLAIN
 from solvent.machine.atomic_files import write_atomically
+from solvent.machine.sizes import format_size
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.training.bundle import (
     COMPANIONS,
@@ -38,11 +40,14 @@ from solvent.ml.training.weights.hub_cache import list_snapshots
 from solvent.runtime.pallets.tasks.programs import check_steps
 from solvent.runtime.vm.plan import is_plan
 
+SPARE_BYTES = 128 * 2**20
+"""What must stay free on the disk of the compiled task."""
+
 
 def unpack_folder(source: Path, folder: Path) -> Bundle:
     """Write the task of the certified folder ``source`` into ``folder``, with its seed.
 
-    :raises InvalidRequest: if that is not one whole local training, or lacks an input.
+    :raises InvalidRequest: if that is not one whole local training, lacks an input, or is too large for the disk.
     :raises InvalidCertificate: if its files contradict its certificate.
     """
     verified = verify_unanchored(source)
@@ -57,7 +62,9 @@ def unpack_folder(source: Path, folder: Path) -> Bundle:
     repository = read_replay_base(source)
     record = _build_record(verified)
     folder.mkdir(parents=True, exist_ok=True)
-    save_bundle(folder, record, samples, {}, scalars, _find_start(verified, leaves, repository))
+    start = _find_start(verified, leaves, repository)
+    _validate_room(source, folder, sum(tensor.nbytes for tensor in (*samples.values(), *start.values())))
+    save_bundle(folder, record, samples, {}, scalars, start)
     save_seed(folder, task.spec.seed)
     save_repository(folder, repository or None)
     # The folder does not say why it has several programs. A private task must not show the lengths of its rows.
@@ -86,6 +93,16 @@ def _validate_whole(verified: Verified) -> None:
     else:
         return
     raise InvalidRequest(f"cannot submit {verified.folder}: {fault}. It must have one whole local training")
+
+
+def _validate_room(source: Path, folder: Path, size: int) -> None:
+    """A recording stores each row once, but a task has a sample for each time that a step reads it."""
+    free = shutil.disk_usage(folder).free
+    if size + SPARE_BYTES > free:
+        raise InvalidRequest(
+            f"cannot submit {source}: with the rows of each epoch stored again, its task takes {format_size(size)}, "
+            f"and the disk of {folder} has {format_size(free)} free. Free some space, or record fewer epochs"
+        )
 
 
 def _build_record(verified: Verified) -> BundleRecord:

@@ -223,3 +223,14 @@ def test_a_loop_of_another_form_is_refused(loop: Callable[[State], None], cause:
     with pytest.raises(LoopRefused, match=cause), record(state, tmp_path):
         loop(state)
     assert not (tmp_path / "model").exists()
+
+
+@pytest.mark.thorough
+def test_an_embedding_that_shortens_its_rows_is_named(tmp_path: Path) -> None:
+    model = nn.Embedding(5, 8, max_norm=0.5)
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    with (
+        pytest.raises(LoopRefused, match=r"Update 1 .* the weight weight, since its embedding has max_norm"),
+        solvent.record(model, optimizer, certify=tmp_path / "model"),
+    ):
+        descend(optimizer, model(torch.tensor([1, 3])).sum())

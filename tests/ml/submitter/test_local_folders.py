@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -16,6 +17,7 @@ from torch.utils.data import DataLoader, TensorDataset
 import solvent
 from solvent import Request
 from solvent.ml.submitter.errors import InvalidRequest
+from solvent.ml.submitter.tasks.local_folders import SPARE_BYTES, unpack_folder
 from tests.solvent.certificates.verifying import list_standings, verify
 from tests.support.notebook import Notebook
 
@@ -69,3 +71,13 @@ def test_a_folder_without_its_inputs_is_refused(notebook: Notebook, tmp_path: Pa
     with pytest.raises(InvalidRequest, match="lacks the inputs of its training"):
         submit(notebook, tmp_path / "local")
     assert not notebook.tasks
+
+
+@pytest.mark.thorough
+def test_a_task_that_would_fill_the_disk_is_not_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    train(tmp_path / "local")
+    usage = shutil.disk_usage(tmp_path)._replace(free=SPARE_BYTES + 1000)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: usage)
+    with pytest.raises(InvalidRequest, match=r"its task takes .* and the disk of .* free"):
+        unpack_folder(tmp_path / "local", tmp_path / "task")
+    assert not any((tmp_path / "task").iterdir())
