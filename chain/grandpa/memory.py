@@ -1,4 +1,7 @@
-"""A GRANDPA voter's stored state: its signed votes and the votes they rest on. See "What is stored" in the ADR."""
+"""A GRANDPA voter's stored state: its signed votes and the votes they rest on.
+
+See "What is stored" in `docs/design/finality.md`.
+"""
 
 from __future__ import annotations
 

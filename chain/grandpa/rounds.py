@@ -2,6 +2,9 @@
 
 The rules, and why they are safe, are in `docs/design/finality.md`; "rule 3" here is rule 3 there. `Rounds` knows
 nothing of peers: `solvent.chain.grandpa.voter` checks what arrives, and repeats and requests what got lost.
+
+Rule 6 cannot stall a round r by replacing an estimate with a final block F. If a round up to r finalized F, the ghost
+of all honest voters' prevotes of round r is at least F. If a later one did, an honest peer has a completable round.
 """
 
 from __future__ import annotations

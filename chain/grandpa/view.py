@@ -78,7 +78,7 @@ class View:
 
     def count_missing(self, final: bytes) -> bool:
         """Count votes with missing blocks for ``final``, the last finalized block, until their blocks arrive. Return
-        whether there were any. See "Blocks that never come" in the ADR."""
+        whether there were any. See "Blocks that never come" in `docs/design/finality.md`."""
         voters = [voter for voter in self._waiting if self._counted.get(voter) != final]
         for voter in voters:
             self._count(voter, final)

@@ -1,4 +1,4 @@
-"""Views and rounds: the definitions by brute force, and the lemmas of the ADR on random votes."""
+"""Views and rounds: the definitions by brute force, and the lemmas of docs/design/finality.md on random votes."""
 
 from __future__ import annotations
 
