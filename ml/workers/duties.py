@@ -1,6 +1,15 @@
 """What each role must do next: pure functions from a task's state to a list of duties.
 
 A role reads that state in its ``_list_duties``, and does the work in its ``_perform``. `plan_jobs` joins the two.
+
+Where a new duty belongs:
+
+- One that uses the runner of an audit or a recheck goes into `AUDIT_ACTIONS` or `list_recheck_actions`, by priority. A
+  runner serves one thread at a time, so the single duty "audit" or "recheck" tries those actions in order.
+- Other work for one task goes into the role's function here. If it must run while the task trains or replays, give it
+  a `Duty.job` of its own.
+- Work for the account, such as renewing its lease, goes into `registration.refresh_registration`, which a solver or
+  verifier calls in every turn, even without a task.
 """
 
 from __future__ import annotations
