@@ -12,6 +12,7 @@ import pytest
 import torch
 
 import solvent
+from solvent.ml.capture.validate import budget
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.train import stages
 from tests.finetuning.trainings import __main__ as command
@@ -164,7 +165,11 @@ def test_a_run_continues_its_log_and_tallies_all_of_it(monkeypatch: pytest.Monke
 
 
 @pytest.mark.thorough
-def test_rounding_behind_a_head_of_zeros_is_refused_by_name() -> None:
+@pytest.mark.parametrize("free_operations", [0, budget.FREE_OPERATIONS])
+def test_rounding_behind_a_head_of_zeros_is_refused_by_name(
+    free_operations: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(budget, "FREE_OPERATIONS", free_operations)
     verdict = judge(Recipe.draw(3015))
     assert verdict.outcome is Finding.REFUSED
     assert "heads.0.bias" in verdict.evidence

@@ -273,7 +273,7 @@ def _agrees_away_from_zero(sides: ComparedTrainings, name: str) -> bool:
 
     Perturbed runs scale each weight, so they show none of the rounding behind a layer of zeros.
     """
-    weight = sides.training.tensors.get(name.removeprefix("model."))
+    weight = sides.training.tensors.get(name.partition(".")[2])  # also for its optimizer state
     if weight is None or not weight.requires_grad or weight.any():
         return False
     with restoring_state(sides.training), suppress(PyTorchFails, CapturedTensorsLeaked):
