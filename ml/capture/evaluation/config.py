@@ -230,9 +230,10 @@ def _bind_choice(model: nn.Module, choice: Choice, preprocess: Preprocess | None
         outputs = find_logits(returned) if choice.output is None else list_outputs(returned)[choice.output]
         if outputs is None or not outputs.is_floating_point():
             raise CannotEvaluate(NO_OUTPUTS)
-        if outputs.shape[:1] == (count,):
-            return BoundModel(model, choice, rows, tried), tuple(outputs.shape[1:])
-    raise CannotEvaluate(f"the model returns the shape {list(outputs.shape)} for 2 rows: put the rows first")
+        shape = list(outputs.shape)
+        if shape[:1] == [count]:
+            return BoundModel(model, choice, rows, tried), tuple(shape[1:])
+    raise CannotEvaluate(f"the model returns the shape {shape} for 2 rows: put the rows first")
 
 
 def _build_config(binding: _Binding, scorer: str | None, batch_size: int | None, processor: Any) -> EvaluationConfig:

@@ -202,5 +202,5 @@ def _is_close(outputs: Tensor, expected: Tensor, tolerance: float = TOLERANCE) -
     finite = extremes if extremes.isfinite().all() else expected.nan_to_num(0, 0, 0)
     # A masked logit is far below zero, and must not widen the tolerance of the others.
     allowance = tolerance * float(finite.clamp(min=-1).abs().max()) + 1e-6
-    pieces = zip(outputs.flatten().split(PIECE), expected.flatten().split(PIECE), strict=True)
+    pieces = zip(torch.split(outputs.flatten(), PIECE), torch.split(expected.flatten(), PIECE), strict=True)
     return all(torch.allclose(own, wanted, tolerance, allowance, equal_nan=True) for own, wanted in pieces)

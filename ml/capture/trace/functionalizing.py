@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from types import SimpleNamespace
 from typing import Any
 
+import torch
 from torch import Tensor
 from torch._subclasses import functional_tensor
 from torch.utils import _pytree as pytree
@@ -26,8 +27,16 @@ def functionalizing() -> Iterator[None]:
 
     # The mode walks each call's arguments and results four times, and builds descriptions of them that it drops.
     walkers = SimpleNamespace(**vars(pytree) | {"tree_map_only": _map_only, "tree_leaves": _list_leaves})
-    with assigning(functional_tensor, pytree=walkers), assigning(mode, _can_decompose=can_decompose), mode:
+    shortcuts = assigning(mode, _can_decompose=can_decompose, _sync_view_replay_annotations=_replay_views)
+    with assigning(functional_tensor, pytree=walkers), shortcuts, mode:
         yield
+
+
+def _replay_views(args: Any, kwargs: Any) -> None:
+    """Bring the arguments up to date with writes to their bases. The mode would also copy the nodes' annotations."""
+    for argument in _list_leaves((args, kwargs)):
+        if isinstance(argument, functional_tensor.FunctionalTensor):
+            torch._functionalize_sync(argument.elem)
 
 
 def _is_leaf(value: Any) -> bool:

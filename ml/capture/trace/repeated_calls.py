@@ -25,6 +25,8 @@ OPTION_TYPES = frozenset(
     {type(None), bool, int, float, str, torch.dtype, torch.device, torch.layout, torch.memory_format}
 )
 """The arguments that their type and value describe. Sizes that depend on data are not among them."""
+READ_DEVICE = torch.ops.prim.device.default
+"""Functionalization asks for the device of each tensor that it makes."""
 
 
 class _NotRepeatable(Exception):
@@ -84,6 +86,8 @@ class _Recorder:
         self._results: dict[Hashable, _Result] = {}
 
     def dispatch(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        if func is READ_DEVICE and type(args[0]) is FakeTensor and not args[0].fake_mode.in_kernel_invocation:
+            return args[0].fake_device
         if func.namespace != "aten" or func._schema.is_mutable:
             return self._trace_call(func, types, args, kwargs)
         try:
@@ -156,7 +160,7 @@ class _Recorder:
 
     def _repeat(self, func: Any, call: _Call, result: _Result) -> Tensor:
         tensor = result.make(call)
-        node = self._tracer.graph.call_function(func, call.args, call.kwargs)
+        node = self._tracer.graph.create_node("call_function", func, call.args, call.kwargs, name="repeated")
         node.meta["val"] = result.example
         self._tracer.tensor_tracker[tensor] = replace(result.tracked, proxy=Proxy(node, self._tracer))
         return tensor

@@ -114,7 +114,7 @@ class Lowering:
         names = [*(f"model.{name}" for name in sorted(self.tensors)), *(source.name for source in self.batch)]
         arguments = [self.numbers[name] for name in names]
         traced = (self.model, self.function, self.tensors, self.trained, self.batch)
-        before = copy.deepcopy(vars(builder))
+        before = {name: copy.copy(value) for name, value in vars(builder).items()}  # their items are immutable
         try:
             with around():
                 return Walk(self.model, builder, _trace_quickly(*traced)).run(arguments)
