@@ -22,6 +22,7 @@ from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.capture.frontends.task_file import from_settings
 from solvent.ml.capture.stages import trace as trace_stage
+from solvent.ml.capture.validate import budget
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.capture.validate.final_probe import describe_final_difference
 from solvent.ml.capture.validate.summary import describe_updates
@@ -194,7 +195,11 @@ def test_a_late_penalty_on_filler_rows_is_found_at_the_final_weights() -> None:
 
 
 @pytest.mark.extended
-def test_a_refusal_names_filler_rows_if_a_late_penalty_begins_in_the_compared_updates(tmp_path: Path) -> None:
+@pytest.mark.parametrize("free_operations", [0, budget.FREE_OPERATIONS])
+def test_a_refusal_names_filler_rows_if_a_late_penalty_begins_in_the_compared_updates(
+    free_operations: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(budget, "FREE_OPERATIONS", free_operations)
     config = describe_rows(build_linear(), penalise_large_logits)
     config.trainer.optimizer.param_groups[0]["lr"] = 8.0
     with pytest.raises(DifferentTraining, match=r"counts the rows that fill short batches, .* drop_last=True"):

@@ -19,10 +19,9 @@ from solvent.ml.capture.validate import budget, closeness, comparison, kept_stat
 from solvent.ml.capture.validate.budget import Budget
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.training.large_arrays import RESIDENT_BYTES, GrowingArray
-from tests.ml.capture.batches.test_probes import build_linear, describe_rows, penalise_large_logits
 from tests.ml.capture.by_hand import compiled
-from tests.ml.capture.validate import test_reference_loop as loops
-from tests.ml.capture.validate.test_reference_loop import FIXED, Misreading, Reader, in_order
+from tests.ml.capture.validate import misreadings
+from tests.ml.capture.validate.misreadings import FIXED, Misreading, Reader, in_order
 
 
 @pytest.fixture
@@ -96,11 +95,11 @@ def test_shuffled_samples_are_compared_at_the_start_and_at_the_highest_rate(
 @pytest.mark.parametrize(
     "misread",
     [
-        loops.drop_in_the_objective,
-        loops.drop_in_recording,
-        loops.record_backwards,
-        loops.store_in_another_order,
-        loops.weigh_wrongly,
+        misreadings.drop_in_the_objective,
+        misreadings.drop_in_recording,
+        misreadings.record_backwards,
+        misreadings.store_in_another_order,
+        misreadings.weigh_wrongly,
     ],
 )
 def test_a_misread_loader_is_refused_with_few_runs(
@@ -125,16 +124,6 @@ def test_a_rate_that_is_half_a_percent_off_is_refused(
     scale_rates(monkeypatch, [0.1005 if step == wrong else 0.1 for step in range(6)])
     with pytest.raises(DifferentTraining, match=f"compared with {where}"):
         compiled(tmp_path, Reader(), in_order(), learning_rates=lambda _: 0.1)
-
-
-@pytest.mark.extended
-def test_a_penalty_on_filler_rows_that_is_0_at_the_start_is_refused(
-    runs: list[tuple[int, int]], tmp_path: Path
-) -> None:
-    config = describe_rows(build_linear(), penalise_large_logits)
-    config.trainer.optimizer.param_groups[0]["lr"] = 8.0
-    with pytest.raises(DifferentTraining, match="counts the rows that fill short batches"):
-        compile_task(config, tmp_path)
 
 
 @pytest.mark.parametrize(
