@@ -246,5 +246,19 @@ def test_a_longer_training_pays_for_more_trials(monkeypatch):
     model = BertForMaskedLM(BERT)
     optimizer = torch.optim.SGD(model.parameters())
     short, long = (from_recording(record_long_texts(epochs), model, own_loss, optimizer) for epochs in (1, 500))
-    assert len(short.arrangement.trials) == 2, "the choice of the padding, and the most padded update"
-    assert len(long.arrangement.trials) > 2
+    assert len(short.arrangement.trials) == 3, "the choice of the padding, the most padded update and the last"
+    assert len(long.arrangement.trials) > 3
+
+
+def test_a_short_training_shows_that_class_weights_do_not_add_up_over_rows(monkeypatch):
+    def weigh_classes(model, batch):
+        labels = batch.pop("labels")[:, 1:]
+        return nn.functional.cross_entropy(model(**batch).logits[:, :-1].mT, labels, torch.arange(30.0) + 1)
+
+    monkeypatch.setattr(trials, "LEAST_ALLOWANCE", 0)
+    uniform = [[(chats([torch.full((size,), 5) for size in sizes]), 1.0)] for sizes in ((20, 30), (25, 35))]
+    recording = record([*uniform, [(chats(LONG_TEXTS), 1.0)]])  # the two that choose the packing have one class
+    model = llama()
+    optimizer = torch.optim.SGD(model.parameters())
+    assert from_recording(recording, model, own_loss, optimizer).arrangement.is_packed
+    assert not from_recording(recording, model, weigh_classes, optimizer).arrangement.is_packed

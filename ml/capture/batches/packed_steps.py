@@ -18,11 +18,13 @@ from solvent.ml.capture.batches.packing import (
     choose_packing,
     choose_pair,
     list_spans,
+    shorten,
 )
 from solvent.ml.capture.batches.probe import Probe
+from solvent.ml.capture.batches.short_batches import LARGE_MODEL
 from solvent.ml.capture.batches.trials import build_trials, is_affordable, run_trial
 from solvent.ml.capture.user_step.objective import IGNORED
-from solvent.ml.samples.recording import Recording
+from solvent.ml.samples.recording import Recording, Update
 from solvent.runtime.vm.plan import MAX_ORDER
 
 CHANGES = frozenset({PACKING})
@@ -53,6 +55,10 @@ def pack(
     trials = (*of_updates.values(), *of_rows)
     if not trials:  # the model is so large that none is affordable, but one must have sequences of real lengths
         trials = (build_pair_trial(choose_pair(recording.updates), chosen.is_sum),)
+    if not of_updates and probe.parameter_count < LARGE_MODEL:
+        fullest = max(range(len(steps)), key=lambda number: sum(len(row.spans) for row in rows_by_update[number]))
+        shortened = _build_short_trial(packing, recording.updates[fullest])
+        trials += (shortened,) if is_affordable(probe, shortened) else ()
     agrees = all(run_trial(probe, trial).agrees for trial in trials)
     # A task of one program must not depend on how many it might have had: a certificate does not say that.
     if has_several and (not agrees or len({row.length for row in rows}) == 1):
@@ -93,6 +99,15 @@ def _spread_over_rows(fields: Fields, length: int) -> Fields:
     # The empty row gives the fields their shapes even if the batch has no labelled sequence.
     empty = PackedRow(fields, [], length).join()
     return {name: np.concatenate([array[:0], *(row[name] for row in rows)]) for name, array in empty.items()}
+
+
+def _build_short_trial(packing: Packing, update: Update) -> Trial:
+    """Return a trial of an update with a few tokens of each sequence. It shows whether its rows are weighted right."""
+    batches = tuple(replace(batch, fields=shorten(batch.fields)) for batch in update.batches)
+    length = max(batch.fields[LABELS].shape[1] for batch in batches)
+    rows = replace(packing, lengths=(length,)).list_rows(replace(update, batches=batches))
+    recorded = [(batch.weight, batch.fields) for batch in batches]
+    return Trial(CHANGES, recorded, [(row.weight, row.join()) for row in rows])
 
 
 def _build_row_trials(probe: Probe, rows: Sequence[PackedRow]) -> Iterator[Trial]:

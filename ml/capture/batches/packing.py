@@ -237,7 +237,7 @@ def choose_packing(updates: Sequence[Update], probe: Probe, int8: bool = False, 
     if len(pair) < 2:
         return None
     packed_probe = replace(probe, loss=without_cache(probe.loss))
-    for probed in ([_shorten(fields) for fields in pair], pair):  # a model may refuse short rows
+    for probed in ([shorten(fields) for fields in pair], pair):  # a model may refuse short rows
         row = _join(probed)
         packed = packed_probe.measure(row)
         unpacked = [] if packed is None else [probe.measure(fields) for fields in probed]
@@ -277,7 +277,7 @@ def _join(batches: Sequence[Fields]) -> Fields:
     return PackedRow(batches[0], spans, sum(span.length for span in spans) + 1).join()
 
 
-def _shorten(fields: Fields) -> Fields:
+def shorten(fields: Fields) -> Fields:
     """Keep about `PROBED_COLUMNS` of a batch, and those at which a sequence, its labels or its padding begin or end."""
     kinds = [fields[LABELS] != IGNORED]
     if MASK in fields:

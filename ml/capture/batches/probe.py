@@ -24,6 +24,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from solvent.ml.capture.batches.arrangement import Fields, Trial
 from solvent.ml.capture.batches.thresholds import CLIPS, COMPARISONS, MirroredThresholds
+from solvent.ml.capture.host.allocator import release_memory
 from solvent.ml.capture.init.lazy_weights import ROUNDING
 from solvent.ml.capture.user_step.devices import on_cpu
 from solvent.ml.capture.user_step.eager import Training, restoring_state
@@ -297,6 +298,7 @@ def probing(
         warnings.catch_warnings(action="ignore"),
     ):
         yield Probe(model, loss, recording, has_weights)
+    release_memory()  # or the trials' activations would add to the peak of the next stage
 
 
 class ConstantRandomFloats(TorchDispatchMode):
