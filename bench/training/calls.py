@@ -74,7 +74,7 @@ def run(quick: bool, progress: Progress, only: str = "") -> Report:
     """Measure the rows whose name contains ``only``, or with `GROWTH`, how calls grow with their jobs."""
     if only.lower() == GROWTH:
         return call_growth.run(quick, progress)
-    results = []
+    results: list[dict[str, Any]] = []
     for row in select_rows(only):
         calls = []
         for workload in list_workloads(row, quick):

@@ -48,8 +48,9 @@ def list_samples(data: DataSource, rows: Tensors, read_rows: Sequence[int]) -> l
     is_recorded = data.order_seed == RECORDED_ORDER
     names = sorted(name for name in rows if not is_recorded or name != OF_THE_BATCH)
     columns = {name: rows[name] for name in names}
-    indices = [column.index for column in columns.values() if isinstance(column, RepeatedRows)]
-    plain = [column for column in columns.values() if not isinstance(column, RepeatedRows)]
+    arrays: list[np.ndarray | RepeatedRows] = list(columns.values())
+    indices = [column.index for column in arrays if isinstance(column, RepeatedRows)]
+    plain = [column for column in arrays if not isinstance(column, RepeatedRows)]
     known: dict[tuple[int | bytes, ...], list[bytes]] = {}
     samples = []
     for number, index in enumerate(list_order(data).tolist()):
