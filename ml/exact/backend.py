@@ -212,6 +212,8 @@ class Placement:
     shortcuts: list[Shortcut] = field(default_factory=list)
     inner: frozenset[int] = frozenset()
     """Buffers that are no result of the step and have no alias, so that the fast step need not fill them."""
+    committed: frozenset[int] = frozenset()
+    """Buffers of the next state that the step copies over the old state, and that nothing reads after it."""
     row_updates: dict[int, int] = field(default_factory=dict)
     """State input -> the buffer of its next value, which the fast step may leave in the input's place instead
     (`solvent.ml.exact.row_updates`)."""

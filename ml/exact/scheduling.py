@@ -84,6 +84,9 @@ def unroll(
         stages.append(Stage(first, len(done), list(read.values()), makes))
     placement.setup = stages[schedule.setup - 1].last if schedule.setup else 0
     placement.inner = frozenset(range(inputs, len(types))).difference(schedule.results.values())
+    if checked.continues:
+        metrics = {schedule.results[entry.value] for entry in checked.program.metrics}
+        placement.committed = frozenset(schedule.results.values()).difference(metrics, range(inputs))
     return Unrolled(placement, types, stages)
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from solvent.ml.exact.backend import Instruction, Placement
@@ -13,6 +15,7 @@ def append_fast_step(placement: Placement, threads: int = 1) -> tuple[list[Instr
     fast = take_shortcuts(placement, threads)
     if not placement.is_for_gpu:
         fast = update_rows_in_place(_leave_out_widening(placement, fast), placement.row_updates)
+        fast = update_in_place(fast, placement.committed)
     # A task reserves bookkeeping for each call and node, which has no room for a second copy of long plain loops.
     has_room = len(fast) <= len(placement.schedule) // 2 + len(placement.offset)
     may_be_traced_whole = len(placement.step) == 1
@@ -31,6 +34,35 @@ def take_shortcuts(placement: Placement, threads: int = 1) -> list[Instruction]:
             fast += [*placement.schedule[done : shortcut.first], *shortcut.instructions]
             done = shortcut.last
     return fast + placement.schedule[done:]
+
+
+def update_in_place(step: Sequence[Instruction], committed: Collection[int]) -> list[Instruction]:
+    """Write each new state tensor straight over the old one, and leave out its copy, if nothing else needs either."""
+    reads = Counter(buffer for instruction in step for buffer in instruction.inputs if buffer in committed)
+    makers: dict[int, int] = {}
+    last_read: dict[int, int] = {}
+    done: list[Instruction] = []
+    for instruction in step:
+        if instruction.op == "move_byte" and reads[instruction.inputs[0]] == 1:
+            (new,), (old,) = instruction.inputs, instruction.outputs
+            is_old_dead = new in makers and last_read.get(old, -1) <= makers[new]
+            if is_old_dead and (maker := _redirect(done[makers[new]], new, old)):
+                done[makers[new]] = maker
+                continue
+        makers |= dict.fromkeys(instruction.outputs, len(done))
+        last_read |= dict.fromkeys(instruction.inputs, len(done))
+        done.append(instruction)
+    return done
+
+
+def _redirect(maker: Instruction, new: int, old: int) -> Instruction | None:
+    """Return an instruction that writes to the buffer ``old`` in place of ``new``, unless that would spoil an input."""
+    if maker.starts:  # a block of a loop writes only a part
+        return None
+    output = maker.outputs.index(new)
+    if any((output, position) not in maker.in_place for position, buffer in enumerate(maker.inputs) if buffer == old):
+        return None
+    return replace(maker, outputs=tuple(old if buffer == new else buffer for buffer in maker.outputs))
 
 
 def _leave_out_widening(placement: Placement, step: list[Instruction]) -> list[Instruction]:

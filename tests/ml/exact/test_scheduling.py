@@ -7,8 +7,9 @@ import pytest
 
 from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.devices import open_backend
-from solvent.ml.exact.executor import ExecutorError
+from solvent.ml.exact.executor import Executor, ExecutorError
 from solvent.ml.exact.numpy.backend import NumpyBackend
+from solvent.ml.exact.shortcuts import append_fast_step
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import replay
 from solvent.runtime.vm.blocks import SOFTMAXES, find_blocked
@@ -39,6 +40,18 @@ def test_compiled_attention_is_fused_forward_and_backward(kind: str) -> None:
 def test_compiled_logits_are_computed_once() -> None:
     kernels = list_fast_kernels(capture("causal").checked)
     assert kernels.count("log_softmax") == kernels.count("nll")
+
+
+def test_an_optimizer_writes_over_the_old_state_without_a_copy() -> None:
+    case = capture("causal")
+    placement = Executor(case.checked, recompute=case.schedule()).compute_placement()
+    instructions, step = append_fast_step(placement)
+    copied = [
+        {one.inputs[0] for one in listed if one.op == "move_byte"} & placement.committed
+        for listed in (placement.schedule, instructions[step.start :])
+    ]
+    assert len(copied[0]) > 10
+    assert len(copied[1]) <= 1
 
 
 def test_numpy_follows_a_schedule_too() -> None:
