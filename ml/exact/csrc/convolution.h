@@ -5,7 +5,7 @@
  *
  * Blocking: MR x NR register tiles, and KC values of k at a time. conv2d takes the first path that suits the shape:
  *   multiply_windows   one window per image: a plain matmul
- *   convolve_channels  short rows: lanes run over output channels
+ *   convolve_channels  lanes run over output channels (channel_convolution.h)
  *   convolve_direct    lanes run over an output row, and read a padded copy of the image
  *   convolve_packed    gemm.h, on panels that window_packing.h packs from the image */
 
@@ -41,23 +41,16 @@ static void convolve_some_groups(const void *instruction, int part, int parts, f
 enum { MAX_TAPS = 8192 };
 
 /* Accumulate a tile over all of k, in blocks of KC. */
-#define SUM_PRODUCTS(inner, right, left, sums) \
-    for (int64_t start = 0; start < (inner); start += KC) { \
-        int64_t end = (inner) - start < KC ? (inner) : start + KC; \
-        SUM_BLOCK(s, start, end, right, left) \
-        UNROLL \
-        for (int i = 0; i < rows; i++) { \
-            UNROLL \
-            for (int v = 0; v < vectors; v++) { \
-                float *sum = (sums) + (i * NR_VECTORS + v) * LANES; \
-                store(sum, start == 0 ? s[i][v] : load(sum) + s[i][v]); \
-            } \
-        } \
-    }
-
 INLINE void direct_micro_kernel(const int rows, const int vectors, int64_t inner, const float *p, int64_t p_row_stride,
                                 const float *const *from, const int32_t *tap_offset, float *sums) {
-    SUM_PRODUCTS(inner, from[v] + tap_offset[k], p[i * p_row_stride + k], sums)
+    for (int64_t start = 0; start < inner; start += KC) {
+        int64_t end = min_i64(start + KC, inner);
+        SUM_BLOCK(s, start, end, from[v] + tap_offset[k], p[i * p_row_stride + k]);
+        EACH_SUM {
+            float *sum = sums + (i * NR_VECTORS + v) * LANES;
+            store(sum, start == 0 ? s[i][v] : load(sum) + s[i][v]);
+        }
+    }
 }
 
 #define DIRECT_CASE(n) \
@@ -125,25 +118,23 @@ INLINE void pad_row(const struct convolution *c, struct padded_layout s, const f
     }
 }
 
-/* Write some channels of the padded image at `to`. */
+/* Write the first channels of a group of an image, padded, at `to`. */
 static void pad_image(const struct convolution *c, struct padded_layout s, int64_t image, int64_t group,
-                      struct range channels, float *to) {
+                      int64_t channels, float *to) {
     const float *from = c->image + (image * c->channels + group * c->group_channels) * c->height * c->width;
-    int64_t plane = s.rows * s.row_stride;
-    memset(to + channels.first * plane, 0, (size_t)(length_of(channels) * plane) * sizeof(float));
-    for (int64_t channel = channels.first; channel < channels.last; channel++)
-        for (int64_t y = 0; y < c->height; y++) {
+    int64_t top = c->v.padding < 0 ? ceil_div(-c->v.padding, c->v.input_dilation) : 0;
+    memset(to, 0, (size_t)(channels * s.rows * s.row_stride) * sizeof(float));
+    for (int64_t channel = 0; channel < channels; channel++)
+        for (int64_t y = top; y < c->height; y++) {
             int64_t row = y * c->v.input_dilation + c->v.padding;
-            if (row < 0 || row >= s.rows) continue;
+            if (row >= s.rows) break;
             pad_row(c, s, from + (channel * c->height + y) * c->width, to + (channel * s.rows + row) * s.row_stride);
         }
 }
 
-/* For each k of some channels, the offset of its pixel from the first pixel of the window. */
-static void find_tap_offsets(const struct convolution *c, struct padded_layout s, struct range channels,
-                             int32_t *tap_offset) {
-    tap_offset += channels.first * c->kernel_height * c->kernel_width;
-    for (int64_t channel = channels.first; channel < channels.last; channel++)
+/* For each k, the offset of its pixel from the first pixel of the window. */
+static void find_tap_offsets(const struct convolution *c, struct padded_layout s, int32_t *tap_offset) {
+    for (int64_t channel = 0; channel < c->group_channels; channel++)
         for (int64_t i = 0; i < c->kernel_height; i++)
             for (int64_t j = 0; j < c->kernel_width; j++) {
                 int64_t x = j * c->h.dilation, row = channel * s.rows + i * c->v.dilation;
@@ -156,7 +147,7 @@ static void convolve_direct(const struct convolution *c, const float *weights, i
     struct padded_layout s = padded_layout_of(c);
     int64_t inner = count_taps(c);
     int64_t vectors_per_row = (c->out_width + LANES - 1) / LANES, total = vectors_per_row * c->out_height;
-    pad_image(c, s, image, group, (struct range){0, c->group_channels}, scratch);
+    pad_image(c, s, image, group, c->group_channels, scratch);
     float sums[MR * NR] __attribute__((aligned(64)));
     for (int64_t first = 0; first < total; first += NR_VECTORS) {
         int vectors = total - first < NR_VECTORS ? 1 : NR_VECTORS,
@@ -193,148 +184,13 @@ static void convolve_some_images(const void *instruction, int part, int parts, f
     const struct solvent_instruction *in = instruction;
     struct convolution c = convolution_of(in);
     int32_t tap_offset[MAX_TAPS];
-    find_tap_offsets(&c, padded_layout_of(&c), (struct range){0, c.group_channels}, tap_offset);
+    find_tap_offsets(&c, padded_layout_of(&c), tap_offset);
     struct range assigned = partition(c.images * c.groups, part, parts);
     for (int64_t unit = assigned.first; unit < assigned.last; unit++)
         convolve_direct(&c, in->in[1], unit / c.groups, unit % c.groups, tap_offset, in->out[0], scratch);
 }
 
-/* -- Lanes run over output channels.
- *
- * This suits short rows, as in weight gradients and small images. The weights are packed once as [K, channels], and
- * pixels are broadcast from the padded image. */
-INLINE void channels_micro_kernel(const int rows, const int vectors, int64_t inner, const float *const *from,
-                                  const int32_t *tap_offset, const float *weights, float *sums) {
-    SUM_PRODUCTS(inner, weights + (k * vectors + v) * LANES, from[i][tap_offset[k]], sums)
-}
-
-#define CHANNELS_CASE(n) \
-    case n: \
-        if (vectors == 1) channels_micro_kernel(n, 1, inner, from, tap_offset, weights, sums); \
-        else channels_micro_kernel(n, NR_VECTORS, inner, from, tap_offset, weights, sums); \
-        break;
-
-static __attribute__((noinline)) void dispatch_channels(int rows, int vectors, int64_t inner, const float *const *from,
-                                                        const int32_t *tap_offset, const float *weights, float *sums) {
-    switch (rows) {
-        CHANNELS_CASE(1)
-        CHANNELS_CASE(2)
-        CHANNELS_CASE(3)
-        CHANNELS_CASE(4)
-#if MR > 4
-        CHANNELS_CASE(5)
-        CHANNELS_CASE(6)
-#endif
-#if MR > 6
-        CHANNELS_CASE(7)
-        CHANNELS_CASE(8)
-#endif
-        default: break;
-    }
-}
-
-/* The scratch size in floats: packed weights, tap offsets and the padded image. */
-static int64_t channels_scratch(const struct convolution *c) {
-    int64_t inner = count_taps(c);
-    int64_t padded_channels = c->outputs <= LANES ? LANES : (c->outputs + NR - 1) / NR * NR;
-    return inner * (padded_channels + 1) + LANES + padded_layout_of(c).size;
-}
-
-/* Whether vectors over channels waste fewer lanes than vectors over rows. */
-static int prefers_channels(const struct convolution *c) {
-    int64_t padded_width = (c->out_width + LANES - 1) / LANES * LANES,
-            padded_channels = (c->outputs + LANES - 1) / LANES * LANES;
-    return c->groups == 1 && c->out_width * padded_channels < c->outputs * padded_width &&
-           channels_scratch(c) <= SCRATCH_FLOATS;
-}
-
-/* What the threads of convolve_channels prepare together. Panels and offsets lie in the calling thread's scratch. */
-struct channel_panels {
-    const struct solvent_instruction *in;
-    int64_t width;  /* of a panel */
-    float *weights; /* [panel][k][output channel] */
-    int32_t *tap_offset;
-    int64_t free_scratch; /* the first float after both */
-    int64_t unit_tiles;   /* parts are cut at multiples of this many tiles */
-    float *images;        /* all padded images, or NULL if each part pads those that it needs */
-};
-
-/* Prepare what belongs to some input channels. */
-static void pack_channels(const void *context, int part, int parts, float *scratch) {
-    const struct channel_panels *shared = context;
-    struct convolution c = convolution_of(shared->in);
-    struct padded_layout s = padded_layout_of(&c);
-    struct range channels = partition(c.group_channels, part, parts);
-    int64_t inner = count_taps(&c), width = shared->width, area = c.kernel_height * c.kernel_width;
-    int64_t k = channels.first * area, depth = length_of(channels) * area;
-    for (int64_t first = 0; first < c.outputs; first += width) {
-        int64_t columns = min_i64(c.outputs - first, width);
-        const float *from = (const float *)shared->in->in[1] + first * inner + k;
-        float *to = shared->weights + first * inner + k * width;
-        if (columns < width) memset(to, 0, (size_t)(depth * width) * sizeof(float));
-        if (width == LANES) pack_transposed(LANES, to, from, columns, depth, inner, 1);
-        else pack_transposed(NR, to, from, columns, depth, inner, 1);
-    }
-    find_tap_offsets(&c, s, channels, shared->tap_offset);
-    if (shared->images == NULL) return;
-    for (int64_t number = 0; number < c.images; number++)
-        pad_image(&c, s, number, 0, channels, shared->images + number * s.size);
-}
-
-/* Compute consecutive tiles of output positions. The tiles of an image have nearly equal heights. */
-static void convolve_some_tiles(const void *context, int part, int parts, float *scratch) {
-    const struct channel_panels *shared = context;
-    struct convolution c = convolution_of(shared->in);
-    struct padded_layout s = padded_layout_of(&c);
-    int64_t inner = count_taps(&c), width = shared->width;
-    int64_t positions = c.out_height * c.out_width, tiles = ceil_div(positions, MR);
-    float *out = shared->in->out[0];
-    float sums[MR * NR] __attribute__((aligned(64)));
-    struct range assigned = partition_by(shared->unit_tiles, c.images * tiles, part, parts);
-    for (int64_t tile = assigned.first; tile < assigned.last; tile++) {
-        int64_t number = tile / tiles;
-        float *image = scratch + shared->free_scratch;
-        if (shared->images != NULL) image = shared->images + number * s.size;
-        else if (tile == assigned.first || tile % tiles == 0)
-            pad_image(&c, s, number, 0, (struct range){0, c.group_channels}, image);
-        struct range rows = partition(positions, (int)(tile % tiles), (int)tiles);
-        const float *from[MR];
-        for (int64_t i = rows.first; i < rows.last; i++)
-            from[i - rows.first] = image + i / c.out_width * c.v.stride * s.row_stride + i % c.out_width;
-        for (int64_t first = 0; first < c.outputs; first += width) {
-            int64_t columns = min_i64(c.outputs - first, width);
-            dispatch_channels((int)length_of(rows), (int)(width / LANES), inner, from, shared->tap_offset,
-                              shared->weights + first * inner, sums);
-            for (int64_t i = 0; i < length_of(rows); i++)
-                for (int64_t j = 0; j < columns; j++)
-                    out[(number * c.outputs + first + j) * positions + rows.first + i] = canonical(sums[i * NR + j]);
-        }
-    }
-}
-
-/* Threads take whole images. If there are too few, they take tiles, and share the padded images if those fit. */
-static void convolve_channels(const struct solvent_instruction *in, struct solvent_team team) {
-    struct convolution c = convolution_of(in);
-    int64_t width = c.outputs <= LANES ? LANES : NR;
-    int64_t tiles = ceil_div(c.out_height * c.out_width, MR);
-    int64_t weight_floats = ceil_div(c.outputs, width) * width * count_taps(&c);
-    int64_t image_floats = c.images * padded_layout_of(&c).size;
-    int has_few_images = c.images < team.parts;
-    int shares_images = has_few_images && image_floats <= (int64_t)team.threads * SHARED_FLOATS;
-    struct channel_panels shared = {
-        .in = in,
-        .width = width,
-        .weights = team.scratch,
-        .tap_offset = (int32_t *)(team.scratch + weight_floats),
-        .free_scratch = weight_floats + ceil_div(count_taps(&c), LANES) * LANES,
-        .unit_tiles = has_few_images ? 1 : tiles,
-        .images = shares_images ? team.shared : NULL,
-    };
-    struct solvent_team packers = team_for_packing(team, weight_floats + (shares_images ? image_floats : 0));
-    run_units(packers, pack_channels, &shared, c.group_channels);
-    if (has_few_images && !shares_images) team.parts = team.threads; /* each further part would pad an image again */
-    run_units(team, convolve_some_tiles, &shared, c.images * tiles);
-}
+#include "channel_convolution.h"
 
 /* -- One window per image, as in the weight gradient of a strided 1 x 1 convolution.
  *
@@ -386,11 +242,20 @@ static int prefers_packing(const struct convolution *c) {
     return c->kernel_height * c->kernel_width == 1 || c->out_height * c->out_width * (products + inner) < direct_cycles;
 }
 
+/* Whether lanes over output channels are faster than lanes over rows. */
+static int prefers_channels(const struct convolution *c) {
+    int64_t padded_width = ceil_div(c->out_width, LANES) * LANES, padded_channels = ceil_div(c->outputs, LANES) * LANES;
+    int wastes_fewer_lanes = c->out_width * padded_channels < c->outputs * padded_width;
+    /* Measured: long sums hide the transposition, and a stride slows the other paths. */
+    int is_large = c->outputs >= 2 * NR && (count_taps(c) >= 2 * KC || c->h.stride > 1);
+    return c->kernel_height * c->kernel_width > 1 && (wastes_fewer_lanes || is_large) && fits_channels(c);
+}
+
 static void conv2d(const struct solvent_instruction *in, struct solvent_team team) {
     struct convolution c = convolution_of(in);
     if (c.groups == 1 && c.out_height * c.out_width == 1 && count_taps(&c) <= (SCRATCH_FLOATS - GEMM_SCRATCH) / MR) {
         multiply_windows(&c, in->in[1], in->out[0], team);
-    } else if (c.kernel_height * c.kernel_width > 1 && prefers_channels(&c)) {
+    } else if (prefers_channels(&c)) {
         convolve_channels(in, team);
     } else if (fits_direct(&c) && c.images * c.groups >= team.threads && !prefers_packing(&c)) {
         run_units(team, convolve_some_images, in, c.images * c.groups);

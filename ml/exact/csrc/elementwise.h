@@ -147,7 +147,7 @@ static void select_where(const struct solvent_instruction *in, int part, int par
 
 /* reshape, transpose and broadcast_to: copy a strided input to a contiguous output. If rows are short, as in the
  * gradient of a strided convolution, the inner loop runs down the columns. A transposed matrix is read in square tiles,
- * to use whole cache lines. */
+ * to use whole cache lines. Rows that lie apart, as those of one head do, are prefetched. */
 enum { TRANSPOSE_TILE = 16 };
 #define MOVE_TRANSPOSED(type, expression) \
     for (int64_t top = 0; top < rows; top += TRANSPOSE_TILE) \
@@ -170,6 +170,26 @@ enum { TRANSPOSE_TILE = 16 };
             out[down * columns + across] = expression; \
         } \
     }
+#define MOVE_INTERLEAVED(type, expression, n) \
+    { \
+        INDEPENDENT \
+        for (int64_t down = 0; down < rows; down++) { \
+            UNROLL \
+            for (int across = 0; across < n; across++) { \
+                type x = source[down + across * stride]; \
+                out[down * n + across] = expression; \
+            } \
+        } \
+    }
+#define MOVE_ROWS(type, expression) \
+    for (int64_t down = 0; down < rows; down++, source += step, out += columns) { \
+        for (int64_t i = 0; i < min_i64(columns, 128); i += LINE_FLOATS) __builtin_prefetch(source + 8 * step + i); \
+        INDEPENDENT \
+        for (int64_t across = 0; across < columns; across++) { \
+            type x = source[across]; \
+            out[across] = expression; \
+        } \
+    }
 #define MOVE_RUN(type, expression) \
     { \
         if (in->op != OP_MOVE_F32) memmove(out, source, (size_t)rows * sizeof(type)); \
@@ -184,9 +204,12 @@ enum { TRANSPOSE_TILE = 16 };
         const type *source = (const type *)in->in[0] + in->offset[0] + at.offset[0]; \
         type *out = (type *)in->out[0] + row * columns; \
         if (columns == 1 && step == 1) MOVE_RUN(type, expression) \
-        else if (columns == 2) MOVE_LOOP(type, expression, across, 2, down, rows) \
+        else if (columns == 2 && step == 1) MOVE_INTERLEAVED(type, expression, 2) \
+        else if (columns == 3 && step == 1) MOVE_INTERLEAVED(type, expression, 3) \
+        else if (columns == 4 && step == 1) MOVE_INTERLEAVED(type, expression, 4) \
         else if (columns < 8) MOVE_LOOP(type, expression, across, columns, down, rows) \
         else if (step == 1 && stride != 1) MOVE_TRANSPOSED(type, expression) \
+        else if (stride == 1) MOVE_ROWS(type, expression) \
         else MOVE_LOOP(type, expression, down, rows, across, columns) \
         break; \
     }

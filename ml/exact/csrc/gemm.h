@@ -90,6 +90,12 @@ static __attribute__((noinline)) void make_canonical(float *to, int64_t to_strid
     if (last && __builtin_expect(sign_mask(nan_check[0] != nan_check[0]) != 0, 0)) \
         make_canonical(to, to_stride, rows, vectors);
 
+/* Prefetch n floats of each row. */
+INLINE void prefetch_rows(const float *from, const int rows, int64_t row_stride, int64_t n) {
+    for (int i = 0; i < rows; i++)
+        for (int64_t j = 0; j < n; j += LINE_FLOATS) __builtin_prefetch(from + i * row_stride + j);
+}
+
 /* Whether a sum is -0. */
 INLINE int has_negative_zero(const int rows, const int vectors, lanes s[MR][NR_VECTORS]) {
     lane_bits found = {0};

@@ -24,7 +24,7 @@ INLINE void update_tile(const int rows, const int vectors, const struct update *
                         const float *right, float *out, int64_t out_stride) {
     lanes s[STRIP_TILE_ROWS][STRIP_TILE_VECTORS];
     EACH_SUM s[i][v] = u->continues ? load(out + i * out_stride + v * LANES) : (lanes){0};
-    UNROLL_TWICE
+    UNROLL_FOUR_TIMES
     for (int64_t k = 0; k < u->depth; k++) {
         lanes vector[STRIP_TILE_VECTORS];
         UNROLL
@@ -34,12 +34,16 @@ INLINE void update_tile(const int rows, const int vectors, const struct update *
     EACH_SUM store(out + i * out_stride + v * LANES, s[i][v]);
 }
 
+/* Update some rows, and prefetch the next ones. */
 INLINE void update_rows(const int rows, const struct update *u, int64_t first, int64_t columns) {
     const float *left = u->left + first * u->left_stride;
     float *out = u->out + first * u->out_stride;
     int64_t j = 0;
-    for (; j + STRIP_TILE_VECTORS * LANES <= columns; j += STRIP_TILE_VECTORS * LANES)
+    if (u->k_stride == 1) prefetch_rows(left + rows * u->left_stride, rows, u->left_stride, u->depth);
+    for (; j + STRIP_TILE_VECTORS * LANES <= columns; j += STRIP_TILE_VECTORS * LANES) {
+        prefetch_rows(out + rows * u->out_stride + j, rows, u->out_stride, STRIP_TILE_VECTORS * LANES);
         update_tile(rows, STRIP_TILE_VECTORS, u, left, u->right + j, out + j, u->out_stride);
+    }
     for (; STRIP_TILE_VECTORS > 2 && j + 2 * LANES <= columns; j += 2 * LANES)
         update_tile(rows, 2, u, left, u->right + j, out + j, u->out_stride);
     for (; j + LANES <= columns; j += LANES) update_tile(rows, 1, u, left, u->right + j, out + j, u->out_stride);
@@ -53,7 +57,9 @@ INLINE void update_rows(const int rows, const struct update *u, int64_t first, i
 
 static __attribute__((noinline)) void update_sums(const struct update u, int64_t rows, int64_t columns) {
     int64_t i = 0;
-    for (; i + STRIP_TILE_ROWS <= rows; i += STRIP_TILE_ROWS) update_rows(STRIP_TILE_ROWS, &u, i, columns);
+    /* Two tiles of four rows are faster than one of six and two single rows. */
+    for (; i + STRIP_TILE_ROWS <= rows && (STRIP_TILE_ROWS == 4 || rows - i != 8); i += STRIP_TILE_ROWS)
+        update_rows(STRIP_TILE_ROWS, &u, i, columns);
     for (; STRIP_TILE_ROWS > 4 && i + 4 <= rows; i += 4) update_rows(4, &u, i, columns);
     for (; i < rows; i++) update_rows(1, &u, i, columns);
 }
@@ -75,7 +81,7 @@ static void times_strip(struct operand left, const float *strip, int64_t width, 
         for (; k < end; k += u.depth, u.continues = 1) {
             u.left = left.data + k * left.k_stride;
             u.right = strip + k * width;
-            u.depth = min_i64(end - k, STRIP_CHUNK);
+            u.depth = min_i64(end - k, left.k_stride == 1 ? 2 * STRIP_CHUNK : STRIP_CHUNK);
             update_sums(u, left.count, width);
         }
         for (int64_t i = 0; i < count && has_total; i += LANES) store(out + i, load(out + i) + load(spare + i));

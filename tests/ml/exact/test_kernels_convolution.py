@@ -125,8 +125,10 @@ def test_a_padded_image_may_have_more_elements_than_64_bits_count() -> None:
 
 DIVIDED_SHAPES = {
     "whole images": ((30, 3, 5, 5), (48, 3, 3, 3)),
-    "shared images": ((3, 50, 21, 9), (14, 50, 5, 7)),
-    "images too large to share": ((7, 120, 160, 1), (3, 120, 2, 1)),
+    "bands of rows": ((3, 50, 21, 9), (14, 50, 5, 7)),
+    "output channels": ((1, 100, 5, 5), (150, 100, 3, 3)),
+    "channels longer than a pass": ((3, 4, 30, 31), (20, 4, 28, 29)),
+    "images too large for the scratch": ((2, 200, 6000, 1), (3, 200, 2, 1)),
     "direct": ((5, 4, 6, 34), (10, 2, 3, 3)),
     "shared weights": ((3, 270, 11, 11), (21, 270, 1, 1)),
     "shared pixels": ((2, 300, 7, 5), (140, 150, 3, 3)),
@@ -145,7 +147,7 @@ def draw_image(shape: tuple[int, ...], seed: int) -> np.ndarray:
 
 
 @pytest.mark.extended
-@pytest.mark.thorough(except_cases=["whole images", "shared images", "direct", "whole groups"])
+@pytest.mark.thorough(except_cases=["whole images", "bands of rows", "output channels", "direct", "whole groups"])
 @pytest.mark.parametrize("name", DIVIDED_SHAPES)
 def test_every_division_of_a_convolution_among_threads_gives_the_defined_bits(name: str) -> None:
     image, weight = DIVIDED_SHAPES[name]
@@ -173,6 +175,23 @@ def test_generated_convolutions_give_the_defined_bits_on_any_number_of_threads(s
     image = draw_image((images, groups * channels, height, width), seed)
     weight = floats((groups * outputs, channels, *kernel), seed, False)
     assert_same_as_numpy("conv2d", (*stride, *sides, *spread, *apart, groups), [image, weight])
+
+
+@pytest.mark.extended
+@pytest.mark.thorough(except_cases=["0", "1"])
+@pytest.mark.parametrize("seed", range(30))
+def test_convolutions_of_several_passes_give_the_defined_bits(seed: int) -> None:
+    """With lanes over output channels, only the input channels of one pass are padded at a time."""
+    random = np.random.default_rng(seed)
+    images, outputs, rows, columns = random.integers(1, (4, 40, 4, 4)).tolist()
+    kernel = random.integers(2, 5 if seed % 2 else 30, 2)
+    channels = int(random.integers(800, 1400)) // int(kernel.prod()) + 1
+    stride, spread, apart = random.choice([1, 1, 2, 3], (3, 2))
+    size = ((kernel - 1) * apart + np.array([rows, columns]) * stride + 2) // spread + 2
+    attributes = np.concatenate([stride, random.integers(-1, 3, 4), spread, apart, [1]])
+    image = draw_image((images, channels, *size.tolist()), seed)
+    weight = floats((outputs, channels, *kernel.tolist()), seed, False)
+    assert_same_as_numpy("conv2d", tuple(attributes.tolist()), [image, weight])
 
 
 @pytest.mark.extended

@@ -123,6 +123,14 @@ def test_a_repeated_operand_of_long_matmuls_is_read_in_place() -> None:
     assert_defined("batch_matmul", (1, 3, 5, 9, 515, 0, 0, 2575, 515, 1, 0, 0, 0, 9, 1, 1), [a, b])
 
 
+@pytest.mark.parametrize("count", [2, 3, 4, 5])
+def test_interleaved_rows_and_the_columns_of_a_head_match_the_interpreter(count: int) -> None:
+    x = floats((count, 37), count, True)
+    for tensor in (x, x.view(np.int32), x.view(np.uint8)):
+        assert_defined("strided", (0, 37, count, 1, 37), [tensor])
+        assert_defined("strided", (3, count, 19, 37, 1), [tensor])
+
+
 @pytest.mark.extended
 @settings(max_examples=15, deadline=None)
 @given(shape=st.tuples(small, small, small), seed=seeds, data=st.data())
