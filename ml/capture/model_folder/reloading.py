@@ -4,6 +4,9 @@
 adapter's base that differs from the one it names. The loader then silently builds another model. Such a format lists
 `ALTERED_MODEL` as unfixed, so that its folder is never verified.
 
+Some folders do not load at all: a prompt-tuning adapter's, one whose active adapter is not ``default``, and that of a
+Sentence Transformer with weights in a ``Router``, or with over 120 MiB in a later module.
+
 The weights files of this trial are sparse, with one marker in each tensor. So they take neither disk space nor memory.
 """
 
