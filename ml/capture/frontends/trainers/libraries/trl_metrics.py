@@ -2,6 +2,9 @@
 
 TRL's own code computes them in the traced step, and its own ``log`` averages them over the batches. Only those are
 reported that cost next to nothing, and that padding does not change. Entropy and token accuracy need every logit.
+
+With ``precompute_ref_log_probs``, the first step's rewards are rounding errors instead of 0. Its ``rewards/accuracies``
+compares those, so it can have any value.
 """
 
 from __future__ import annotations
