@@ -77,7 +77,8 @@ def build_trials(
     """Return affordable trials by update, for as many of the updates with ``changes`` as `compute_allowance` pays for.
 
     :param steps: the stored steps of each update.
-    :param needs_each_kind: whether the most padded, the smallest and the last update are tried beyond the allowance.
+    :param needs_each_kind: whether the most padded, the smallest and the last update, and one for each set of changes,
+        are tried even beyond the allowance.
     """
     if not changes or not probe.has_weights or probe.parameter_count >= LARGE_MODEL:
         return {}
@@ -91,7 +92,7 @@ def build_trials(
 
     # The widest update is padded least, so it is tried only if that is cheap.
     candidates = build(choose_updates(probe.recording, changes, with_widest=False))
-    needed = set(candidates if needs_each_kind else ())
+    of_kinds = set(candidates)
     if all(estimate_cost(probe, trial) <= CHEAP for trial in candidates.values()):
         spread = sorted(changes)[:: len(changes) // SPREAD + 1]
         candidates |= build(sorted({*choose_updates(probe.recording, changes), *spread} - candidates.keys()))
@@ -101,7 +102,8 @@ def build_trials(
     for number, trial in candidates.items():
         cost = estimate_cost(probe, trial)
         cost *= POINTS if cost <= CHEAP else 1
-        if (cost <= allowance or number in needed) and is_affordable(probe, trial):
+        is_new_kind = number in of_kinds or all(trial.changes != other.changes for other in chosen.values())
+        if (cost <= allowance or (needs_each_kind and is_new_kind)) and is_affordable(probe, trial):
             chosen[number] = trial
             allowance -= cost
     return _sort_by_growth(chosen)
