@@ -6,6 +6,9 @@ see a challenge and join it, and nobody gains by being earlier than others. A co
 must be revealed in time, or the bond is lost. It keeps the task from settling meanwhile. Verifiers need none: they
 were drawn for their segments, and their own verdict names those that failed. Nor does the submitter before the window,
 which never opens while verifiers are missing.
+
+A cheat's accomplice may commit just in case, to share the reward if another finds the error. If nobody does, it must
+forfeit its bond, or reveal and cost the cheat its fee and half of its stake.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Proofs that find no verifier for a week: their stakes are unlocked, and the search goes on.
 
-Nothing settles unaudited, and a refund would give the model away. So a task can wait for ever, but no stake does:
+Nothing settles unaudited, and a refund would give the model away. So a task can wait for ever. Its stakes wait
+only while verifiers are at work, which ones that stall in turn can prolong without limit (`release_stakes`):
 
 - The solver's is unlocked a week after the search began, without the time for which demanded states were held back.
   A private task also pays its solver then, since its submitter chose the verifiers and the keys. The week begins
@@ -64,7 +65,7 @@ def release_stakes(ctx: Context, task_id: bytes, task: Task, board: Board) -> Bo
     """Unlock the stakes that have waited for a week, and return the board, which the caller stores.
 
     Call it after a draw, for a board without open disputes. It waits for verifiers that are at work, so a cheat cannot
-    outlast its audit. From the second week on, a verifier that is only drawn does not count: declining is free.
+    outlast a running audit. After two weeks, a verifier that is only drawn does not count: declining is free.
     """
     week = staked_blocks(system.parameters(ctx.state))
     search = search_of(ctx.state, task_id, board)
