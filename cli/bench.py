@@ -20,7 +20,7 @@ from solvent.runtime.releases import DIGESTS
 
 SECTIONS = {
     "Training": (
-        *("calls", "exact", "finetune", "large", "int8", "evaluation", "padding", "operators"),
+        *("local", "exact", "finetune", "large", "int8", "evaluation", "padding", "operators"),
         *("workloads", "spread", "privacy", "record", "rollouts"),
     ),
     "Kernels": ("functions", "cross", "exhaustive", "sanitize", "gpu"),
@@ -198,7 +198,7 @@ def finetune(quick: bool, as_json: bool, **options: Any) -> None:
     help="Run only calls whose name contains WORD, such as SFT or CNN. "
     "The word growth trains, scores, certifies and verifies at two sizes instead.",
 )
-def calls(quick: bool, as_json: bool, only: str) -> None:
+def local(quick: bool, as_json: bool, only: str) -> None:
     """Time whole local calls against PyTorch: CPU time, peak memory, and the time until the first update.
 
     It needs the huggingface extra, downloads 620 MB, and takes about 20 minutes on one core.

@@ -1,4 +1,4 @@
-"""``solvent bench calls --only growth``: whether the time and the memory of a call grow faster than its job.
+"""``solvent bench local --only growth``: whether the time and the memory of a call grow faster than its job.
 
 A linear model is trained, scored, certified and verified at two sizes, `FACTOR` apart. So small a model leaves only
 the overheads. Each call has a process and an empty cache of its own: ``python -m`` of this module runs a script, or
@@ -74,7 +74,7 @@ def run(quick: bool, progress: Progress) -> Report:
         counts = [_count(size) for size in sizes]
         calls = {name: [usage[name] for usage in usages] for name in usages[0]}
         results.append({"name": job.name, "unit": job.unit, "sizes": counts, "calls": calls})
-    return Report("calls", {"growth": results}, tuple(map(_tabulate, results)))
+    return Report("local", {"growth": results}, tuple(map(_tabulate, results)))
 
 
 def _count(job: Job) -> int:

@@ -1,4 +1,4 @@
-"""``solvent bench calls``: whole local calls as users make them, against what they would run in PyTorch.
+"""``solvent bench local``: whole local calls as users make them, against what they would run in PyTorch.
 
 Each side of a row runs a script of `solvent.bench.training.call_scripts` in a process of its own, on one core and with
 empty caches. The CPU time is that of the call without its imports, and the peak memory is that of the whole process.
@@ -82,7 +82,7 @@ def run(quick: bool, progress: Progress, only: str = "") -> Report:
             sides = {side: measure(side, workload, progress) for side in SIDES}
             calls.append({"name": row.name, "batches": workload.batches, "is_calculated": False} | sides)
         results += [*calls, extrapolate(*calls)] if row.is_extrapolated else calls
-    return Report("calls", {"calls": results}, (tabulate(results),))
+    return Report("local", {"calls": results}, (tabulate(results),))
 
 
 def select_rows(word: str) -> list[Row]:

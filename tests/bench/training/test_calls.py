@@ -1,4 +1,4 @@
-"""`solvent bench calls` selects its rows, runs both sides, and marks what it calculates. No time is asserted."""
+"""`solvent bench local` selects its rows, runs both sides, and marks what it calculates. No time is asserted."""
 
 import importlib
 import json
@@ -22,7 +22,7 @@ def test_a_hundred_updates_are_calculated_from_two_runs_and_marked(monkeypatch):
     monkeypatch.setattr(calls, "measure", measure)
     monkeypatch.setattr(calls, "require_libraries", lambda *_: None)
     report = calls.run(False, silent, only="smollm")
-    last = require_document(report, "calls")["calls"][-1]
+    last = require_document(report, "local")["calls"][-1]
     assert (last["pytorch"], last["solvent"]) == ({"cpu_seconds": 201}, {"cpu_seconds": 130})
     assert [row[1:3] for row in report.tables[0].rows] == [("10", "1.90"), ("20", "1.22"), ("100 (calculated)", "0.65")]
 
@@ -49,7 +49,7 @@ def test_the_clock_leaves_out_imports_within_a_call(monkeypatch, tmp_path):
 @pytest.mark.extended
 @pytest.mark.thorough
 def test_both_sides_of_a_call_train_alike_in_their_own_processes():
-    result = CliRunner().invoke(command, ["calls", "--quick", "--only", "small CNN", "--json"])
+    result = CliRunner().invoke(command, ["local", "--quick", "--only", "small CNN", "--json"])
     (call,) = json.loads(result.stdout)["figures"]["calls"]
     assert call["solvent"]["loss"] == pytest.approx(call["pytorch"]["loss"], rel=0.05)
     for side in calls.SIDES:
@@ -62,7 +62,7 @@ def test_both_sides_of_a_call_train_alike_in_their_own_processes():
 def test_every_call_of_a_growing_job_runs_at_two_sizes(monkeypatch):
     monkeypatch.setattr(call_growth, "JOBS", call_growth.JOBS[:1])
     report = calls.run(True, silent, only="growth")
-    (job,) = require_document(report, "calls")["growth"]
+    (job,) = require_document(report, "local")["growth"]
     assert job["sizes"] == [1000, 10_000]
     assert {"solvent.train", "verify --replay all --task", "diff, of other rows"} < job["calls"].keys()
     assert all(usage["cpu_seconds"] > 0 and usage["peak_bytes"] for pair in job["calls"].values() for usage in pair)
