@@ -54,6 +54,18 @@ class Runner(Protocol):
         """
 
 
+class ExactRunner(Runner, Protocol):
+    """A `StepRunner`, or a runner that passes each step on to one. Mutable."""
+
+    @property
+    def steps(self) -> StepPrograms:
+        """The programs that it runs."""
+
+    @property
+    def executor(self) -> StepExecutor:
+        """The executor in which the state is resident now. The next step may move it to another."""
+
+
 class StepRunner:
     """Computes a task's steps with the exact kernels, each with its program. Mutable: a state is resident in it.
 
@@ -138,22 +150,25 @@ def replay(runner: Runner, job: Job, start: State, room: Tensors | None = None) 
     return runner.state(room)
 
 
-def replay_roots(runner: StepRunner, job: Job, start: State, steps: Collection[int]) -> tuple[bytes, list[bytes]]:
+def replay_roots(runner: ExactRunner, job: Job, start: State, steps: Collection[int]) -> tuple[bytes, list[bytes]]:
     """Replay a job, and return its final state root and the roots after the given ``steps`` (from 1)."""
     runner.load(start)
     keeper, roots = RootKeeper(find_untouched(runner.steps.first)), []
-    room = keep_unchanged(runner.steps.first, start, job.steps)
+    unchanged = keep_unchanged(runner.steps.first, start, job.steps)
+    room = unchanged
     for step in range(1, job.steps + 1):
         stop_if_cancelled()
         runner.advance(job.first_step + step - 1)
         if step in steps:
             room = runner.executor.view_state(room)
             roots.append(keeper.root_of(room))
+            # Reuse only arrays with their own memory. A view would hold what the runner may free at the next step.
+            room = {name: array for name, array in room.items() if array.flags.owndata} | unchanged
     return keeper.root_of(runner.executor.view_state(room)), roots
 
 
 def replay_forward(
-    runner: StepRunner, job: Job, start: State, steps: Collection[int]
+    runner: ExactRunner, job: Job, start: State, steps: Collection[int]
 ) -> tuple[bytes, list[bytes], Tensors]:
     """Replay a job, and return what `replay_roots` does, and the final state, from which the next job can start."""
     end, roots = replay_roots(runner, job, start, steps)

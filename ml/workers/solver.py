@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import cache, partial
 from itertools import count, pairwise
@@ -37,6 +37,7 @@ from solvent.ml.workers.audit.lost_states import ProofStore
 from solvent.ml.workers.audit.withheld_checkpoints import AGAIN_SECONDS, StateMissing, deliver
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.duties import Action, Duty, list_solver_duties, list_storage_duties
+from solvent.ml.workers.inputs.kept_activations import KeptActivations
 from solvent.ml.workers.inputs.own_start import find_own_start, link_start
 from solvent.ml.workers.inputs.private_tasks import (
     blobs_of,
@@ -52,7 +53,6 @@ from solvent.ml.workers.service.agenda import Assignments, Attempts, do_first, d
 from solvent.ml.workers.service.jobs import ThreadedJobs, Work
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
-from solvent.ml.workers.solving.kept_activations import keeping_activations
 from solvent.ml.workers.solving.lazy_upload import LazyUploader
 from solvent.ml.workers.solving.publishing import Heartbeats, Publisher
 from solvent.ml.workers.solving.training import Trainer
@@ -374,8 +374,8 @@ class Solver(HasStrategy):
             return train_tolerantly(self.auditor, trainer, task)
         if trainer.runner is not trainer.task_inputs.trainer:  # it computes on a cluster
             return trainer.train()
-        with keeping_activations(self.session, trainer.task_inputs) as runner:
-            return replace(trainer, runner=runner).train()
+        with closing(KeptActivations(self.session, trainer.task_inputs)) as activations:
+            return replace(trainer, runner=activations.borrow_runner()).train()
 
     def _register(
         self, task_id: bytes, task_inputs: TaskInputs, blob_roots: Mapping[int, bytes], is_kept: bool

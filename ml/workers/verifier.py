@@ -9,7 +9,7 @@ tolerant tasks before they are trained (`tolerant.profiling`), and answers deman
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from functools import partial
 
 from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
@@ -27,6 +27,7 @@ from solvent.ml.workers.audit.withheld_checkpoints import (
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret, secret_of
 from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.duties import AUDIT_ACTIONS, Action, Duty, list_audit_duties, list_profile_duties
+from solvent.ml.workers.inputs.kept_activations import KeptActivations
 from solvent.ml.workers.inputs.private_tasks import blobs_of
 from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
@@ -346,16 +347,17 @@ class Verifier(HasStrategy):
         """Return the first false segment of a full audit, if any. Each starts from this verifier's own result, which it
         keeps for disputes. Only a share that begins in the middle needs a state of the solver's, and may raise
         `StateMissing`."""
-        for segment in segments:
-            try:
-                holds = self.auditor.holds_forward(proved, segment)
-            except StateMissing:
-                if segment - 1 not in segments:
-                    raise
-                self.auditor.recompute_state(proved, segment)  # its own file is lost or damaged
-                holds = self.auditor.holds_forward(proved, segment)
-            if not holds:
-                return (segment,)
+        with closing(KeptActivations(self.session, self.auditor.inputs_of(proved.id, proved.spec))) as activations:
+            for segment in segments:
+                try:
+                    holds = self.auditor.holds_forward(proved, segment, activations)
+                except StateMissing:
+                    if segment - 1 not in segments:
+                        raise
+                    self.auditor.recompute_state(proved, segment)  # its own file is lost or damaged
+                    holds = self.auditor.holds_forward(proved, segment, activations)
+                if not holds:
+                    return (segment,)
         return ()
 
     def _report_next(self, proved: ProvedTask, audit: Audit, secret: bytes, segments: Sequence[int]) -> bool:

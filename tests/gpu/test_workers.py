@@ -30,6 +30,7 @@ from solvent.ml.workers.auditor import Auditor
 from solvent.ml.workers.cluster import machine
 from solvent.ml.workers.cluster.messages import pack
 from solvent.ml.workers.cluster.storage import Storage
+from solvent.ml.workers.inputs import kept_activations
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.resources import gpus
@@ -37,7 +38,6 @@ from solvent.ml.workers.resources.compute import NoGpuMemory
 from solvent.ml.workers.resources.gpus import measure_largest
 from solvent.ml.workers.resources.limits import Limits, Need, Reservations
 from solvent.ml.workers.solver import Solver
-from solvent.ml.workers.solving import kept_activations
 from solvent.ml.workers.verifier import Verifier
 from solvent.runtime import codec
 from solvent.runtime.pallets import disputes, system, workers

@@ -88,11 +88,11 @@ def test_a_verifier_recomputes_a_state_of_its_own_that_is_damaged(monkeypatch: p
     holds_forward = replaying.Replayer.holds_forward
     damaged = []
 
-    def damage_once(replayer, proved, segment):
+    def damage_once(replayer, proved, segment, activations):
         if segment == 6 and not damaged:
             damaged.append(replayer._state_path(proved, segment))
             damaged[0].write_bytes(b"damaged")
-        return holds_forward(replayer, proved, segment)
+        return holds_forward(replayer, proved, segment, activations)
 
     monkeypatch.setattr(replaying.Replayer, "holds_forward", damage_once)
     with open_market() as market:

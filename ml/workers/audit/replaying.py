@@ -15,13 +15,14 @@ from solvent.ml.training.checkpoints.partial_checkpoints import pack_listing
 from solvent.ml.training.checkpoints.store import CheckpointStore, checkpoint_name
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.proof import checkpoint_steps
-from solvent.ml.training.replay import StepRunner, replay, replay_forward, replay_roots
+from solvent.ml.training.replay import ExactRunner, StepRunner, replay, replay_forward, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.admission.resuming import readmit
 from solvent.ml.workers.audit.lost_states import StateLost, recompute_end
 from solvent.ml.workers.audit.result_cache import ResultCache, roots_note
 from solvent.ml.workers.audit.side_by_side import Replay, SideBySide
 from solvent.ml.workers.audit.withheld_checkpoints import NOT_THERE, StateMissing, fetch_start
+from solvent.ml.workers.inputs.kept_activations import KeptActivations
 from solvent.ml.workers.inputs.private_tasks import require_real_proof
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.proved_task import ProvedTask
@@ -90,14 +91,18 @@ class Replayer:
         """Return whether replaying a segment ends in the registered checkpoint."""
         return self._replay(proved, segment)[-1] == proved.proof.checkpoints[segment]
 
-    def holds_forward(self, proved: ProvedTask, segment: int) -> bool:
+    def holds_forward(self, proved: ProvedTask, segment: int, activations: KeptActivations) -> bool:
         """Return whether a segment `holds`, and if so keep its end, so that the next one needs no state of the
         solver's. Raises `StateMissing`."""
         if not self.has_replayed(proved, segment):
             if segment == tasks.first_segment(proved.spec) == 1:  # the task continues a training
                 with suppress(*NOT_THERE):
                     self.keep_state(proved, segment, self.inputs_of(proved.id, proved.spec).start())
-            self._prepare_replay(proved, segment, is_spare=False, keeps_end=True)()
+            start = self.state_before(proved, segment, before_download=activations.close)
+            own_runner = self.runner(proved.id, proved.spec, segment)
+            is_trainer = segment > 0 and own_runner is self.inputs_of(proved.id, proved.spec).trainer
+            runner = activations.borrow_runner() if is_trainer else own_runner
+            self._replay_from(proved, segment, start, runner, keeps_end=True)
         return self.holds(proved, segment)
 
     def roots(self, proved: ProvedTask, segments: Sequence[int]) -> tuple[bytes, ...]:
@@ -135,33 +140,39 @@ class Replayer:
             packed_roots = self.result_cache.require(proved.id, roots_note(proved.proof, segment))
         return [packed_roots[offset : offset + 32] for offset in range(0, len(packed_roots), 32)]
 
-    def _prepare_replay(self, proved: ProvedTask, segment: int, is_spare: bool, keeps_end: bool = False) -> Replay:
+    def _prepare_replay(self, proved: ProvedTask, segment: int, is_spare: bool) -> Replay:
         """Fetch a segment's start state, and return its replay. Raises `StateMissing`."""
-        job = claim_of(proved.spec, proved.proof.checkpoints, segment).job
         start = self.state_before(proved, segment)
 
         def replay_segment() -> bool:
             runner = (self.build_runner if is_spare else self.runner)(proved.id, proved.spec, segment)
-            arguments = (runner, job, start, proofs.inner_steps(job.steps))
-            end_state = None
-            with ThreadPoolExecutor(1, "keeping") as pool:
-                # Writing mostly waits for the disk. If it fails, the call below repeats it and reports the error.
-                pool.submit(self.keep_state, proved, segment, start)
-                if keeps_end:
-                    end, inner, end_state = self.run(proved.id, replay_forward, *arguments)
-                else:
-                    end, inner = self.run(proved.id, replay_roots, *arguments)
-            same = end == proved.proof.checkpoints[segment]
-            if same and end_state is not None:  # before the roots, after which a restart does not repeat the segment
-                self.keep_state(proved, segment + 1, end_state)
-            self.note_roots(proved.id, proved.proof, segment, (*inner, end))
-            self.keep_state(proved, segment, start, is_disputed=not same and proved.spec.mode == tasks.EXACT)
-            self.session.log.event(
-                "segment_replayed", task=proved.id.hex(), segment=segment, steps=job.steps, same=same, root=end.hex()
-            )
-            return same
+            return self._replay_from(proved, segment, start, runner)
 
         return replay_segment
+
+    def _replay_from(
+        self, proved: ProvedTask, segment: int, start: Tensors, runner: ExactRunner, keeps_end: bool = False
+    ) -> bool:
+        """Replay a segment, keep its ``start`` and its roots, and return whether it holds."""
+        job = claim_of(proved.spec, proved.proof.checkpoints, segment).job
+        arguments = (runner, job, start, proofs.inner_steps(job.steps))
+        end_state = None
+        with ThreadPoolExecutor(1, "keeping") as pool:
+            # Writing mostly waits for the disk. If it fails, the call below repeats it and reports the error.
+            pool.submit(self.keep_state, proved, segment, start)
+            if keeps_end:
+                end, inner, end_state = self.run(proved.id, replay_forward, *arguments)
+            else:
+                end, inner = self.run(proved.id, replay_roots, *arguments)
+        same = end == proved.proof.checkpoints[segment]
+        if same and end_state is not None:  # before the roots, after which a restart does not repeat the segment
+            self.keep_state(proved, segment + 1, end_state)
+        self.note_roots(proved.id, proved.proof, segment, (*inner, end))
+        self.keep_state(proved, segment, start, is_disputed=not same and proved.spec.mode == tasks.EXACT)
+        self.session.log.event(
+            "segment_replayed", task=proved.id.hex(), segment=segment, steps=job.steps, same=same, root=end.hex()
+        )
+        return same
 
     def derive_state(self, proved: ProvedTask, segment: int) -> None:
         """Compute the state before a segment by replaying the one before it, which must hold, and keep that state."""
@@ -294,7 +305,9 @@ class Replayer:
         without_runners = replace(self.inputs_of(task_id, spec))
         return self.runner_of(without_runners, segment)
 
-    def state_before(self, proved: ProvedTask, segment: int) -> Tensors:
+    def state_before(
+        self, proved: ProvedTask, segment: int, before_download: Callable[[], None] = lambda: None
+    ) -> Tensors:
         """Return a segment's verified start state: a registered one, or the task's start for segment 0.
 
         One past the last segment gives the final state. Raises `StateMissing`.
@@ -307,6 +320,7 @@ class Replayer:
         try:
             return task_inputs.store.load(checkpoint_steps(proved.spec)[segment - 1], root)
         except (ArtifactError, OSError):
+            before_download()
             return fetch_start(self.session, task_inputs, proved.proof, segment)
 
 
