@@ -2,29 +2,29 @@
 
 from __future__ import annotations
 
-# The functions of `signal` try to make an enum of each handler, which takes as long as a small layer.
-import _signal  # type: ignore[import-not-found]
+import signal
 import threading
 from types import FrameType
+from typing import Any
 
 
 class DelayedInterrupt:
     """Lets Ctrl-C take effect when its block ends, or at once if it is pressed again. Mutable."""
 
     def __init__(self) -> None:
-        self._handler = _signal.getsignal(_signal.SIGINT)
+        self._handler: Any = signal.getsignal(signal.SIGINT)
         self._is_active = callable(self._handler) and threading.current_thread() is threading.main_thread()
         self._presses = 0
 
     def __enter__(self) -> None:
         if self._is_active:
-            _signal.signal(_signal.SIGINT, self._delay)
+            signal.signal(signal.SIGINT, self._delay)
 
     def __exit__(self, error_type: object, *_: object) -> None:
         if self._is_active:
-            _signal.signal(_signal.SIGINT, self._handler)
+            signal.signal(signal.SIGINT, self._handler)
         if self._presses == 1 and error_type is None:
-            self._handler(_signal.SIGINT, None)
+            self._handler(signal.SIGINT, None)
 
     def _delay(self, number: int, frame: FrameType | None) -> None:
         self._presses += 1
