@@ -77,7 +77,9 @@ class Comparison:
         gaps = {}
         for name, array in own.items():
             size = self._measure(array, None)
-            if size == math.inf and not np.isfinite(array).all() and not reference.is_buffer(name):
+            # A weight may have been infinite all along, as for a transition that a CRF forbids.
+            has_jumped = size == math.inf and self._measure(array, before.get(name)) == math.inf
+            if has_jumped and not np.isfinite(array).all() and not reference.is_buffer(name):
                 raise Fault(DIVERGED.format(_describe(name)))
             distance = self._measure(array, exact[name])
             if distance <= _round(array, size):

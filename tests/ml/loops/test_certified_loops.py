@@ -18,12 +18,14 @@ from torch.optim import SGD, Adam, AdamW, lr_scheduler
 from torch.utils.checkpoint import checkpoint
 from torch.utils.data import DataLoader, TensorDataset
 
+import solvent
 from tests.ml.loops.own_loops import (
     Loop,
     Recorder,
     assert_as_in_pytorch,
     assert_certifies,
     build_classifier,
+    copy_weights,
     descend,
     draw_batches,
     draw_rows,
@@ -457,3 +459,15 @@ def test_rounding_that_adam_magnifies_is_not_refused(tmp_path: Path) -> None:
                 descend(optimizer, cross_entropy(model(inputs), targets))
 
     assert_certifies(tmp_path / "model", run_loop(train, tmp_path / "model").last)
+
+
+@pytest.mark.thorough
+def test_a_weight_that_was_infinite_from_the_start_has_not_diverged(tmp_path: Path) -> None:
+    torch.manual_seed(0)
+    model = nn.Linear(6, 4)
+    model.bias.data[3] = -torch.inf  # forbids a class
+    optimizer = torch.optim.Adam(model.parameters(), 0.01)
+    with solvent.record(model, optimizer, certify=tmp_path / "model", include_data=True):
+        for inputs, targets in draw_batches(3):
+            descend(optimizer, cross_entropy(model(inputs), targets))
+    assert_certifies(tmp_path / "model", copy_weights(model))
