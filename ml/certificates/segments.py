@@ -124,8 +124,8 @@ def require_replayable(certified: Certified, task: SettledTask, segments: range)
         raise CannotReplay(f"task {show_hash(task.id)} is tolerant, so a replay would not give the same bits")
     if certified.withholds_programs:
         raise CannotReplay(
-            "the folder lacks the rows, and with them the step programs. Its publisher can add both with "
-            "include_data=True. Otherwise pass a --task that gives them"
+            "the certificate withholds its step programs. Its publisher can add them and the rows with "
+            "include_data=True. Otherwise pass a --task that gives both"
         )
     if "programs" in certified.list_lacking(task):
         raise CannotReplay(f"the certificate lacks the programs of task {show_hash(task.id)}")

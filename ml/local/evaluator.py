@@ -13,12 +13,18 @@ from solvent.ml.backend.folders.folder_inputs import add_score_inputs
 from solvent.ml.backend.inputs.cache_holds import holding_weights
 from solvent.ml.backend.inputs.embedded_tensors import require_no_rows, upload_rows
 from solvent.ml.backend.inputs.start_state import Start, fit_to_state, require_same_map
-from solvent.ml.local.folders import build_evidence, require_room_after, write_local_folder, write_local_model
+from solvent.ml.local.folders import (
+    build_evidence,
+    build_evidence_without_steps,
+    require_room_after,
+    write_local_folder,
+    write_local_model,
+)
 from solvent.ml.local.held_results import HeldResult, find_held
 from solvent.ml.local.run import Finished, LocalRun, show_digest
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.program_limit import ProgramLimit
-from solvent.ml.training.saved_models.evaluations import write_score
+from solvent.ml.training.saved_models.evaluations import read_certified, write_score
 from solvent.ml.training.saved_models.folder_update import EarlierResult
 from solvent.ml.training.tensors import layout_of
 from solvent.runtime.trees import root_of_joined
@@ -128,6 +134,9 @@ class _Evaluated(Evaluated):
 
     def write_score(self, destination: Destination, score: ScoreRecord) -> None:
         path, include_data = destination
-        evidence = build_evidence([*(self._training.lineage if self._training else ()), self._result])
+        if not include_data and not self._training and read_certified(path).withholds_programs:
+            evidence = build_evidence_without_steps(self._result)  # they have the model's numbers too
+        else:
+            evidence = build_evidence([*(self._training.lineage if self._training else ()), self._result])
         write_score(evidence, score.scorer, score.results, score.dataset, path, print_line, score.drafts)
         add_score_inputs(path, self.task_id, self.state, include_data, print_line, self._result.bundle)

@@ -12,7 +12,8 @@ from solvent.certificates.plans import encodes_plan, require_room, split_program
 from solvent.certificates.validation import verify_tasks
 from solvent.ml.backend.folders.folder_inputs import Warn, add_training_inputs
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.saved_models.folder_update import validate_destination
+from solvent.ml.training.saved_models.evaluations import remove_scores
+from solvent.ml.training.saved_models.folder_update import EarlierResult, validate_destination
 from solvent.ml.training.saved_models.model_folder import FinishedTask, write_finished
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.training.updates import choose_order
@@ -112,9 +113,11 @@ def write_without_steps(
     """
     validate_destination(folder)
     task, bundle = result
-    plans = filter(encodes_plan, split_programs([bundle.record.train]))
-    evidence = LocalEvidence((task,), (*plans, bundle.record.init))
-    write_finished(_describe_finished(evidence, state, bundle, final_loss), folder, None, False, discards_earlier, warn)
+    finished = _describe_finished(build_evidence_without_steps(result), state, bundle, final_loss)
+    earlier = EarlierResult.read(folder)
+    if earlier is not None and earlier.task_id == task.id and earlier.evidence != finished.evidence:
+        remove_scores(folder, warn)  # their programs have the same numbers of the model
+    write_finished(finished, folder, None, False, discards_earlier, warn)
     add_training_inputs(folder, state, {task.id: bundle}, False, warn)
 
 
@@ -128,6 +131,13 @@ def build_evidence(lineage: Sequence[LocalResult]) -> LocalEvidence:
     """Return what a folder stores of some tasks, which are given with the oldest first."""
     tasks, bundles = zip(*reversed(lineage), strict=True)
     return LocalEvidence(tasks, split_programs(_list_programs(bundles)))
+
+
+def build_evidence_without_steps(result: LocalResult) -> LocalEvidence:
+    """Do as `build_evidence` for one task, with only the roots of its step programs, and their order."""
+    record = result.bundle.record
+    plans = filter(encodes_plan, split_programs([record.train]))
+    return LocalEvidence((result.task,), (*plans, record.init))
 
 
 def require_room_after(ancestors: Sequence[LocalResult], bundle: Bundle) -> None:

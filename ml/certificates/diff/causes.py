@@ -73,8 +73,11 @@ def _may_draw(program: CheckedProgram | None) -> bool:
 
 
 def _compare_sizes(report: Report, a: Training, b: Training) -> None:
+    has_tables = a.scalars is not None and b.scalars is not None
     steps_a, steps_b = _show_steps(a), _show_steps(b)
-    if steps_a != steps_b:  # the same steps in other micro-batches are reported with the schedule
+    # Without its table, a folder counts micro-batches, and the other may count the same ones as fewer steps.
+    is_same = steps_a == steps_b or (not has_tables and a.steps == b.steps)
+    if not is_same:  # the same steps in other micro-batches are reported with the schedule
         report.add_cause("steps", show_both(steps_a, steps_b))
     if a.spec.data.batch_size != b.spec.data.batch_size:
         report.add_cause("batch size", show_both(f"{a.spec.data.batch_size:,}", f"{b.spec.data.batch_size:,}"))

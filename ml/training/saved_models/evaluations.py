@@ -31,6 +31,7 @@ from solvent.certificates.weights import Leaf, read_model_leaves
 from solvent.client import Client
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.training.saved_models.companions import sha256_of
+from solvent.ml.training.saved_models.folder_update import back_up, validate_target
 from solvent.ml.training.tensors import ArtifactError
 
 
@@ -104,6 +105,24 @@ def restore_index(folder: Path, warn: Callable[[str], None]) -> None:
     if list_evaluations(folder):
         scores = _read_scores(folder, read_leaves(folder))
         _write_index(folder, scores, scores, warn)
+
+
+def remove_scores(folder: Path, warn: Callable[[str], None]) -> None:
+    """Move a folder's scores to a backup, and take them out of its card. Raises `SolventError`."""
+    statements = list_evaluations(folder)
+    if not statements:
+        return
+    named = (*statements, *map(name_results, statements), *map(name_texts, statements))
+    paths = [path for path in named if (folder / path).is_file()]
+    try:
+        _write_index(folder, [], _read_scores(folder, read_leaves(folder)), warn)
+        backup = back_up(folder, paths)
+        for path in paths:
+            validate_target(folder, path)
+            (folder / path).unlink()
+    except OSError as error:
+        raise ArtifactError(f"cannot write to {folder}: {error.strerror}") from None
+    warn(f"Removed the scores from {folder}, so evaluate the model again. The earlier ones are in {backup}")
 
 
 def _read_scores(folder: Path, model: Mapping[str, Leaf]) -> list[Score]:

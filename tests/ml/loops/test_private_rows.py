@@ -131,7 +131,7 @@ def test_a_folder_has_numbers_of_its_rows_only_with_include_data(tmp_path: Path)
     assert find_canaries(folder) == set()
     assert not list(folder.rglob("data-*"))
     private = verify_unanchored(folder).certified
-    with pytest.raises(Unconfirmed, match="lacks the rows, and with them the step programs"):
+    with pytest.raises(Unconfirmed, match="Cannot replay: the certificate withholds its step programs"):
         solvent.verify_by_replay(folder)
     with pytest.raises(InvalidRequest, match="Certify it with include_data=True"):
         unpack_folder(folder, tmp_path / "task")

@@ -11,12 +11,18 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+import numpy as np
 import pytest
 
 import solvent
 from solvent import Request
+from solvent.certificates.scores import read_statement
+from solvent.ml.certificates.diff.folders import compare_folders
 from solvent.ml.certificates.scripts import stored_recording
 from solvent.ml.live.engine import Engine
+from solvent.ml.training.saved_models.evaluations import list_evaluations
+from solvent.runtime.codec import encode
+from solvent.runtime.vm.program import Node
 from tests.solvent.certificates.local_folders import read_verdict
 from tests.solvent.certificates.scripts import SCRIPT, describe_claim
 from tests.solvent.certificates.verifying import list_standings, verify
@@ -296,3 +302,72 @@ def test_a_reader_with_other_instructions_confirms_the_folder() -> None:
     environment = os.environ | {"ATEN_CPU_CAPABILITY": "default"}
     result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
+
+
+SCORED = """
+import torch, solvent
+from torch import nn
+
+class Model(nn.Linear):
+    def forward(self, rows):
+        return super().forward((rows - self.mean) * self.scale)
+
+torch.manual_seed(1)
+x = torch.randn(32, 6)
+y = (x.sum(1) > 0).long()
+x[0, :2] = torch.tensor([0.6123457, 0.8912343])
+model = Model(6, 2)
+model.scale = x[0, 0].item()
+model.register_buffer("mean", x[0, 1].repeat(6), persistent=False)
+optimizer = torch.optim.SGD(model.parameters(), 0.1)
+with solvent.record(model, optimizer, certify="model", include_data=False):
+    for rows in torch.arange(16).split(8):
+        nn.functional.cross_entropy(model(x[rows]), y[rows]).backward()
+    optimizer.step()
+solvent.evaluate(model, (x[16:], y[16:]), certify="model", local=True, include_data=False)
+"""
+TRAINING = SCORED.partition("solvent.evaluate")[0]
+PUBLISHED = SCORED.replace("include_data=False", "include_data=True")
+
+
+def count_shown_numbers() -> int:
+    """Return how many of the two numbers that the model of `SCORED` has from a row are in its scores' programs."""
+    scores = [read_statement(FOLDER, path) for path in list_evaluations(FOLDER)]
+    assert len(scores) == 1
+    programs = b"".join(scores[0].evidence.programs)
+    nodes = (Node("", (int(np.float32(number).view(np.uint32)),), ()) for number in (0.6123457, 0.8912343))
+    start = len(encode(Node("", (), ()))) - 1
+    return sum(encode(node)[start:-1] in programs for node in nodes)
+
+
+@pytest.mark.thorough
+def test_a_score_withholds_the_numbers_that_its_recording_does() -> None:
+    run(SCORED)
+    assert count_shown_numbers() == 0
+    assert_confirms(SCORED)
+    assert_confirms(SCORED, "--replay", "all")
+    assert "Cannot replay evaluation" in " ".join(read_verdict(FOLDER, "--replay", "all")["unconfirmed"])
+
+    run(PUBLISHED.replace('certify="model", include_data=True', 'certify="model", include_data=False'))
+    assert count_shown_numbers() == 1, "the score's own consent publishes its step program"
+    run(SCORED)
+    assert count_shown_numbers() == 0
+
+
+@pytest.mark.thorough
+def test_a_recording_without_data_takes_back_the_programs_of_earlier_scores() -> None:
+    run(PUBLISHED)
+    assert count_shown_numbers() == 1
+    run(TRAINING)
+    assert not list_evaluations(FOLDER)
+    assert "accuracy" not in (FOLDER / "README.md").read_text()
+    assert_confirms(TRAINING)
+    run(SCORED)
+    assert count_shown_numbers() == 0
+
+
+@pytest.mark.thorough
+def test_an_accumulating_recording_is_the_same_training_with_and_without_its_data() -> None:
+    run(TRAINING)
+    run(TRAINING.replace('"model", include_data=False', '"published", include_data=True'))
+    assert not compare_folders(FOLDER, Path("published")).causes
