@@ -109,7 +109,7 @@ def test_neither_a_recording_nor_its_copy_stays_in_memory(monkeypatch):
 def test_shards_read_a_large_field_with_short_batches_from_its_recording(arranging, monkeypatch):
     recording = record_images([4, 3, 4, 3])
     copied = arrangement.drop_filling(arranging(recording))
-    monkeypatch.setattr(arrangement, "LARGE", 1)
+    monkeypatch.setattr(arrangement, "SHARED_BYTES", 1)
     shared = arrangement.drop_filling(arranging(recording))
 
     assert np.shares_memory(shared.fields["pixels"].rows, recording.values["pixels"])
