@@ -11,5 +11,5 @@ The comparison bounds its own cost:
   compares single stored batches.
 - If a stored batch would keep over 512 MiB of activations, it tries fewer or shorter rows.
 - The comparison may keep activations in a quarter of the available memory. With ``SOLVENT_KEEP_ACTIVATIONS=0``, it
-  recomputes them or uses ``TMPDIR``. Large copies of the state always go there.
+  recomputes them or uses ``TMPDIR``. Large copies of the state go there too, unless it is nearly full.
 """

@@ -56,7 +56,7 @@ from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
 from solvent.ml.capture.validate.kept_states import keep_state
 from solvent.ml.capture.validate.offloading import measure_spare_memory
 from solvent.ml.capture.validate.reference_step import ReferenceStep
-from solvent.ml.capture.validate.samples import list_trials, take_trial
+from solvent.ml.capture.validate.samples import accepts_batch, list_trials
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.step_executor import StepExecutor
 from solvent.ml.progress import Advance, stage
@@ -245,13 +245,16 @@ def validate_static(training: Trainable, batch: Batch, draws: Draws) -> None:
         raise DifferentTraining(f"{OTHERWISE}: {frozen}")
 
 
-def validate_static_on_trial(training: Trainable, batch: Dataset) -> None:
-    """Run `validate_static` on the least of a batch that model and loss accept."""
-    # Most models accept the smallest trial. `take_trial` would spend a forward pass to learn that.
+def validate_static_on_trial(training: Trainable, batch: Dataset, shorter: Iterable[tuple[int, Dataset]] = ()) -> None:
+    """Run `validate_static` on the least of a batch. If that leaves a doubt, run it on as much as fits in memory.
+
+    :param shorter: what `list_shorter` yields for the batch.
+    """
     with suppress(Exception):
-        if find_frozen(training, list_trials(batch)[0].fields, (), requires_finite=True) is None:
+        if find_frozen(training, list_trials(batch)[0].fields, (), is_part=True) is None:
             return
-    validate_static(training, take_trial(training, batch), ())
+    parts = (samples.take(slice(rows)) for rows, samples in shorter)
+    validate_static(training, next(filter(partial(accepts_batch, training), parts), batch).fields, ())
 
 
 def find_difference(sides: ComparedTrainings, validate: Callable[[], None]) -> str | None:

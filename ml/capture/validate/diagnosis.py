@@ -58,10 +58,15 @@ GUARDED_BUFFER = (
 )
 
 
-def find_frozen(training: Trainable, batch: Batch, draws: Draws, requires_finite: bool = False) -> str | None:
+class Inconclusive(Exception):
+    """A part of a batch may hide what the whole one shows: two rows have few labels, and shuffling may keep them."""
+
+
+def find_frozen(training: Trainable, batch: Batch, draws: Draws, is_part: bool = False) -> str | None:
     """Find Python state that the forward pass depends on, and that a program would freeze at capture time.
 
-    :param requires_finite: raise `FloatingPointError` for a loss or gradient that is not finite, and so hides changes.
+    :param is_part: whether this is only a part of a batch. Raises `Inconclusive` then, unless the step has a finite
+        result, and neither a condition nor state that changes.
     """
     asked: list[Tensor] = []
 
@@ -74,7 +79,9 @@ def find_frozen(training: Trainable, batch: Batch, draws: Draws, requires_finite
         with MaskBranchMode(note), MistakeDetector(batch):
             yield
 
-    cause = find_python_state(training, batch, draws, watching(), requires_finite)
+    cause = find_python_state(training, batch, draws, watching(), is_part)
+    if is_part and asked:
+        raise Inconclusive
     return cause or _find_condition(training, batch, draws, len(asked)) or _find_acting_hook(training)
 
 
@@ -410,7 +417,7 @@ def find_python_state(
     batch: Batch,
     draws: Draws,
     watching: AbstractContextManager[Any],
-    requires_finite: bool = False,
+    is_part: bool = False,
     *,
     state: PythonState | None = None,
 ) -> str | None:
@@ -438,8 +445,8 @@ def find_python_state(
         chances = state.read_chances()
         with watching:
             baseline = training.fingerprint(batch, draws)
-        if requires_finite and not math.isfinite(baseline):
-            raise FloatingPointError(f"the loss and its gradients add up to {baseline}")
+        if is_part and not math.isfinite(baseline):
+            raise Inconclusive
         if draws and torch.initial_seed() != UNUSUAL_SEED:
             return SEEDED
         once = twice = take_snapshot()
@@ -453,6 +460,8 @@ def find_python_state(
         return cause
     with state.restoring():
         changes = [*_draw_otherwise(drawn), *_count_on(once.variables, twice.variables), *_schedule_on(state)]
+    if is_part and (changes or once is not twice):
+        raise Inconclusive
     for change, cause in changes:
         with trial():
             change()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
+import tempfile
 import warnings
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
@@ -11,6 +13,7 @@ import torch
 from torch import Tensor
 
 from solvent.ml.capture.validate.closeness import State
+from solvent.ml.capture.validate.offloading import measure_spare_memory
 from solvent.ml.training.large_arrays import RESIDENT_BYTES, GrowingArray, page_out
 
 MAX_BYTES_IN_MEMORY = 128 * 2**20
@@ -20,9 +23,13 @@ ALIGNMENT = 64
 
 def keep_state(state: State, count: int) -> State:
     """Copy one of ``count`` states. The copy must not be written."""
-    if count * sum(tensor.nbytes for tensor in state.values()) > MAX_BYTES_IN_MEMORY:
+    size = sum(tensor.nbytes for tensor in state.values())
+    if count * size > MAX_BYTES_IN_MEMORY:
         with suppress(OSError):  # the disk is full, but memory may do
-            return _StateOnDisk(state)
+            # Other programs need the disk too, and so does the rest of the comparison.
+            has_room = size <= shutil.disk_usage(tempfile.gettempdir()).free // 2
+            if has_room or count * size > measure_spare_memory():
+                return _StateOnDisk(state)
     return {name: _copy_plainly(tensor) for name, tensor in state.items()}
 
 

@@ -19,6 +19,7 @@ from torch import nn
 from torch.utils.data import BatchSampler, DataLoader
 
 from solvent.ml.capture.batches.arrangement import FILLING, Arrangement, count_rows, describe_changes
+from solvent.ml.capture.batches.short_batches import list_shorter
 from solvent.ml.capture.batches.trials import choose_updates
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.trace.half_weights import Halves
@@ -232,7 +233,7 @@ def _compare(  # noqa: PLR0913 - both sides of the comparison, and what explains
         if not are_first:  # once is enough
             return
         if budget.updates < FEWEST_UPDATES:  # a whole batch would cost another update
-            validate_static_on_trial(training, first)
+            validate_static_on_trial(training, first, list_shorter(checked, first, batch_size))
         else:
             validate_static(training, first.fields, ())
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import random
 import sys
 from pathlib import Path
 from typing import Any
@@ -10,7 +11,9 @@ from unittest import mock
 
 import pytest
 import torch
-from torch import Tensor
+from torch import Tensor, nn
+from torch.nn.functional import cross_entropy
+from torch.utils.data import DataLoader
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
@@ -126,6 +129,38 @@ def test_a_rate_that_is_half_a_percent_off_is_refused(
         compiled(tmp_path, Reader(), in_order(), learning_rates=lambda _: 0.1)
 
 
+class LateClassWeights(nn.Linear):
+    """Gives the last class more weight after a while."""
+
+    calls = 0
+
+    def forward(self, x: Tensor, labels: Tensor) -> Tensor:  # type: ignore[override]
+        self.calls += 1
+        return cross_entropy(super().forward(x), labels, torch.tensor([1.0, 1, 1, 5 if self.calls > 30 else 1]))
+
+
+class RareMixup(nn.Linear):
+    def forward(self, x: Tensor, labels: Tensor) -> Tensor:  # type: ignore[override]
+        others = torch.randperm(len(x)) if random.random() < 0.01 else torch.arange(len(x))
+        logits = super().forward((x + x[others]) / 2)
+        return cross_entropy(logits, labels) + cross_entropy(logits, labels[others])
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("long_step", [0, budget.LONG_STEP], ids=["long", "expensive"])
+@pytest.mark.parametrize(("kind", "cause"), [(LateClassWeights, "is Python state"), (RareMixup, "random numbers")])
+def test_python_state_that_two_rows_hide_is_refused(
+    kind: type[nn.Linear], cause: str, long_step: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(budget, "FREE_OPERATIONS", 0)
+    monkeypatch.setattr(budget, "LONG_STEP", long_step)
+    random.seed(0)
+    torch.manual_seed(0)
+    rows = [{"x": torch.randn(3), "labels": number % 4} for number in range(16)]
+    with pytest.raises(DifferentTraining, match=cause):
+        compiled(tmp_path, kind(3, 4), DataLoader(rows, 8))  # type: ignore[arg-type]
+
+
 @pytest.mark.parametrize(
     ("moment", "our_moment", "our_weight", "is_close"),
     [
@@ -180,6 +215,17 @@ def test_a_kept_state_is_a_copy(place: str, monkeypatch: pytest.MonkeyPatch) -> 
     for tensor in state.values():
         tensor.zero_()
     torch.testing.assert_close(dict(kept), build_odd_state(), rtol=0, atol=0)
+
+
+@pytest.mark.parametrize(("free", "spare", "is_on_disk"), [(128, 64, True), (127, 64, False), (127, 63, True)])
+def test_a_state_fills_a_small_disk_only_if_memory_is_short_too(
+    free: int, spare: int, is_on_disk: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(kept_states, "MAX_BYTES_IN_MEMORY", 0)
+    monkeypatch.setattr(kept_states, "measure_spare_memory", lambda: spare)
+    monkeypatch.setattr("shutil.disk_usage", lambda _: mock.Mock(free=free))
+    kept = kept_states.keep_state({"model.w": torch.ones(16)}, 1)
+    assert isinstance(kept, kept_states._StateOnDisk) == is_on_disk
 
 
 @pytest.mark.extended

@@ -31,10 +31,12 @@ class Classifier(nn.Embedding):
         return 2 * logits if self.calls > 500 else logits
 
 
-def validate(model):
+def validate(model, shorter_rows=()):
     fields = {"tokens": np.arange(ROWS * TOKENS).reshape(ROWS, TOKENS) % 5, "label": np.arange(ROWS) % 3}
     objective = find_objective(model, nn.CrossEntropyLoss(), list(fields))
-    validate_static_on_trial(Training(model, objective, torch.optim.SGD(model.parameters())), as_dataset(fields))
+    batch = as_dataset(fields)
+    shorter = [(rows, batch) for rows in shorter_rows]
+    validate_static_on_trial(Training(model, objective, torch.optim.SGD(model.parameters())), batch, shorter)
 
 
 @pytest.fixture(autouse=True)
@@ -47,9 +49,9 @@ def test_an_ordinary_model_takes_one_pass(capsys):
     assert capsys.readouterr().out.splitlines() == [f"2 {FEWEST_TOKENS}"]
 
 
-@pytest.mark.parametrize(("fails_on", "rows"), [("few rows", ROWS), ("few tokens", 2)])
+@pytest.mark.parametrize(("fails_on", "rows"), [("few rows", ROWS), ("few tokens", 3)])
 def test_a_model_that_fails_on_a_small_batch_gets_a_larger_one(fails_on, rows, capsys):
-    validate(Classifier(fails_on))
+    validate(Classifier(fails_on), shorter_rows=[3])
     assert capsys.readouterr().out.splitlines()[-1] == f"{rows} {TOKENS}"
 
 
