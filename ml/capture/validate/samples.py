@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import numpy as np
 import torch
@@ -40,6 +40,11 @@ def check_samples(training: Trainable, data: Dataset, batch_size: int) -> bool:
     """
     _refuse_improbable(training, data)
     rows = count_trial_rows(training.model, data, batch_size, SLOW_MODEL)
+    if rows == 1 < batch_size:
+        with suppress(DataMalformed):  # alone, a row without a label has a loss of NaN
+            if _check_in_batches(training, data, rows):
+                return True
+        rows = 2
     return any(_check_in_batches(training, data, size) for size in dict.fromkeys((rows, batch_size)))
 
 

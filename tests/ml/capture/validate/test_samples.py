@@ -134,3 +134,17 @@ def test_only_one_trial_of_long_texts_has_whole_rows() -> None:
 def test_a_bad_value_is_found_anywhere_in_long_texts(name: str, value: int, column: int) -> None:
     with pytest.raises(DataMalformed, match=rf"{name}\[13, {column}\] is {value}, .* IndexError"):
         check_texts(name, (13, column), value)
+
+
+def test_a_slow_model_s_long_text_may_have_no_label(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(samples, "SLOW_MODEL", 1)
+    fields = {"tokens": np.arange(20 * 200).reshape(20, 200) % 9, "label": np.arange(20) % 3}
+    fields["label"][7] = -100
+    model = nn.Sequential(nn.EmbeddingBag(9, 3))
+    objective = find_objective(model, nn.CrossEntropyLoss(), list(fields))
+    training = Training(model, objective, torch.optim.SGD(model.parameters()))
+    assert check_samples(training, as_dataset(fields), batch_size=8)
+
+    fields["label"][7] = 3
+    with pytest.raises(DataMalformed, match=r"label\[7\] is 3"):
+        check_samples(training, as_dataset(fields), batch_size=8)
