@@ -107,7 +107,7 @@ class TrainingConfig:
     given: OriginalData | None = None
     """What the comparison reads by itself, instead of ``train``."""
     source_file: str | None = None
-    """The file with the user's code. While it is unchanged, the comparison with PyTorch is not repeated."""
+    """The task file, if any. While it is unchanged, the comparison with PyTorch is not repeated."""
     processor: Any = None
     """The tokenizer or processor that made the samples. The task fixes the files of its ``save_pretrained``."""
     loop_name: str = ""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -66,7 +65,6 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
         steps = steps or DEFAULT_STEPS
     # An iterator, such as a generator of learning rates, could be read only once.
     settings |= {name: list(value) for name, value in settings.items() if isinstance(value, Iterator)}
-    settings["source_file"] = getattr(sys.modules["__main__"], "__file__", None)  # a notebook has none
     trainer = Supervised(model, loss, optimizer, () if scheduler is None else (scheduler,))
     refusals = list(list_process_differences(data, batch_size))
     # A loop of calls may step a scheduler between them, but not between the epochs of one.

@@ -1,6 +1,8 @@
-"""The latest comparison of each file, so that pricing a task and then submitting it compares once.
+"""The latest comparison of each task file, so that pricing a task and then submitting it compares once.
 
-The key is a digest of the programs, their inputs, and every Python file that is loaded.
+The key is a digest of the programs, their inputs, and every Python file that is loaded. A script's objects are compared
+every time: they depend on its arguments and on what it has run, and two trainings have the same program precisely if
+the capture has missed their difference.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ def comparing_once(
     file: str | None,
     compare: Callable[[], Compared],
 ) -> Compared:
-    """Return the result of ``compare``, cached for the user's ``file``. Notebook code is compared every time."""
+    """Return the result of ``compare``, cached for the task ``file``, if there is one."""
     if file is None:
         return compare()
     digest = hashlib.blake2b(digest_size=32)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import io
 import os
-import sys
 import warnings
 from collections.abc import Iterator
 from contextlib import ExitStack, chdir, contextmanager, redirect_stderr, redirect_stdout
@@ -88,11 +87,9 @@ def on_new_machine() -> Iterator[None]:
         TemporaryDirectory() as folder,
         chdir(folder),
         mock.patch.dict(os.environ, XDG_DATA_HOME=folder),
-        mock.patch.dict(vars(sys.modules["__main__"])) as script,
         redirect_stdout(io.StringIO()),
         warnings.catch_warnings(action="ignore"),
     ):
-        script.pop("__file__", None)  # for a script's cached comparison, Solvent would list all imported files
         yield
 
 

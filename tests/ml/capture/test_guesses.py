@@ -234,7 +234,7 @@ def test_a_guess_says_which_gradients_are_clipped_if_others_exist(tmp_path: Path
 def test_a_step_that_is_replaced_on_the_optimizer_is_named(limit: float, tmp_path: Path) -> None:
     torch.manual_seed(0)
     model, optimizer = build()
-    scheduler = optim.lr_scheduler.ExponentialLR(optimizer, 1 - limit / 100)  # equal tasks share a cached comparison
+    scheduler = optim.lr_scheduler.ExponentialLR(optimizer, 0.9)
     own = optimizer.step
 
     @wraps(own)

@@ -62,8 +62,7 @@ def pretrained(dtype: torch.dtype, positions: int = LENGTH) -> Adapted:
 def configure(model: nn.Module, tokens: Tensor = TOKENS, **settings: object) -> TrainingConfig:
     data = {"tokens": tokens, "labels": tokens.roll(-1, 1)}
     optimizer = optim.Adam(model.parameters(), lr=0.01)
-    config = from_objects(model, None, optimizer, data, steps=4, batch_size=4, validation=data, **settings)
-    return replace(config, source_file=None)
+    return from_objects(model, None, optimizer, data, steps=4, batch_size=4, validation=data, **settings)
 
 
 def train(bundle: Bundle) -> tuple[bytes, dict[str, np.ndarray]]:

@@ -12,7 +12,6 @@ A `Guard` watches the dry run and the replay, and refuses any update that is not
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
@@ -373,7 +372,6 @@ class LibraryLoop(Library):
         recording = self._observe(settings.get("compare", True))
         if len(self._observed.clip_norms) > 1:
             raise UnsupportedTrainer("the gradient clipping norm changes during training; use one value")
-        settings = {"source_file": getattr(sys.modules["__main__"], "__file__", None), **settings}
         settings["fix_numbers"] = self._retry_with_numbers
         (clip_norm,) = self._observed.clip_norms
         config = from_recording(

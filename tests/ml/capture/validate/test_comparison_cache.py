@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
+import torch
+from torch import Tensor, nn
 
 from solvent.ml.capture import compile_file
 from solvent.ml.capture.compile_file import capture_file
 from solvent.ml.capture.stages import compare as compare_stage
+from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.training.bundle import Bundle
+from tests.ml.capture.by_hand import compiled
 
 SOURCE = """
 import numpy as np
@@ -71,3 +76,27 @@ def test_input_that_no_file_holds_is_compared_every_time(tmp_path: Path, compari
     for _ in range(2):
         compile_file.capture_names(names, tmp_path, tmp_path / "out")
     assert (len(comparisons), np.min(comparisons)) == (2, 5)
+
+
+class LateTemperature(nn.Linear):
+    def __init__(self, temperature: float) -> None:
+        torch.manual_seed(0)
+        super().__init__(2, 2)
+        self.temperature = temperature
+        self.calls = 0
+
+    def forward(self, x: Tensor) -> Tensor:
+        self.calls += 1
+        return super().forward(x) / (self.temperature if self.calls > 100 else 1)
+
+
+@pytest.mark.extended
+def test_a_scripts_baseline_does_not_vouch_for_a_variant_with_the_same_program(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sys.modules["__main__"], "__file__", __file__, raising=False)
+    data = {"x": torch.arange(40.0).reshape(20, 2) / 40, "y": torch.arange(20) % 2}
+    for _ in range(2):  # the first imports more files
+        assert compiled(tmp_path, LateTemperature(1), data, nn.CrossEntropyLoss()).compared_steps
+    with pytest.raises(DifferentTraining, match="calls of LateTemperature is Python state"):
+        compiled(tmp_path, LateTemperature(2), data, nn.CrossEntropyLoss())
