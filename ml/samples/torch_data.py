@@ -46,8 +46,10 @@ def read_samples(data: Any) -> dict[str, Array]:
 
 
 def is_tensors(data: Any) -> bool:
-    """Return whether a dataset only indexes tensors."""
-    return isinstance(data, TensorDataset) and type(data).__getitem__ is TensorDataset.__getitem__
+    """Return whether a dataset only indexes tensors, and has all their rows."""
+    if not isinstance(data, TensorDataset):
+        return False
+    return type(data).__getitem__ is TensorDataset.__getitem__ and type(data).__len__ is TensorDataset.__len__
 
 
 def unwrap_loader(loader: DataLoader[Any]) -> Any:

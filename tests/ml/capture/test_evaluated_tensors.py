@@ -9,6 +9,7 @@ from torch import nn
 from torch.utils.data import DataLoader, Subset, TensorDataset
 
 from solvent.ml.capture.evaluation import rows
+from solvent.ml.samples.torch_data import read_samples
 from solvent.ml.training.datasets.data import DataMalformed
 
 
@@ -43,6 +44,17 @@ def test_a_sampler_a_collator_and_a_subclass_still_decide_the_rows():
         Doubled(values[:3]),
     )
     assert [read(source).data.fields["input"].tolist() for source in sources] == [[0, 2, 4]] * 3
+
+
+def test_a_subclass_with_fewer_rows_is_scored_and_trained_on_those():
+    class FirstThree(TensorDataset):
+        def __len__(self):
+            return 3
+
+    samples = FirstThree(torch.arange(6.0))
+    for source in (samples, DataLoader(samples, 2)):
+        assert read(source).data.fields["input"].tolist() == [0, 1, 2]
+        assert read_samples(source)["input"].tolist() == [0, 1, 2]
 
 
 def test_no_rows_are_refused():
