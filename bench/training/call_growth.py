@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import resource
 import runpy
 import sys
 from collections.abc import Iterator
@@ -25,6 +26,7 @@ QUICK_DIVISOR = 100
 FEATURES = 32
 ROW_BYTES = 4 * FEATURES + 8
 """A row's features in float32, and its label in int64."""
+COMPILING = "`verify --task` and `task run` compile in other processes. Their time counts too, with their imports."
 TASK_FILE = """import torch
 
 BATCH_SIZE, STEPS = {batch_size}, {steps}
@@ -74,7 +76,7 @@ def run(quick: bool, progress: Progress) -> Report:
         counts = [_count(size) for size in sizes]
         calls = {name: [usage[name] for usage in usages] for name in usages[0]}
         results.append({"name": job.name, "unit": job.unit, "sizes": counts, "calls": calls})
-    return Report("local", {"growth": results}, tuple(map(_tabulate, results)))
+    return Report("local", {"growth": results}, tuple(map(_tabulate, results)), (COMPILING,))
 
 
 def _count(job: Job) -> int:
@@ -130,11 +132,11 @@ def _tabulate(result: dict[str, Any]) -> Table:
 
 
 def time_command(command: list[str]) -> float:
-    """Run a script or ``solvent`` in this process, and return its CPU seconds without imports."""
+    """Run a script or ``solvent`` in this process, and return its CPU seconds without imports, and its children's."""
     os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
     sys.argv = command
     clock = Clock()
-    began = clock.read()
+    began = clock.read() + _time_children()
     try:
         if command[0] == "solvent":
             runpy.run_module("solvent.cli.main", run_name="__main__")
@@ -143,7 +145,12 @@ def time_command(command: list[str]) -> float:
     except SystemExit as stop:
         if (stop.code or 0) != _expect_status(command):
             raise
-    return clock.read() - began
+    return clock.read() + _time_children() - began
+
+
+def _time_children() -> float:
+    used = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return used.ru_utime + used.ru_stime
 
 
 def _expect_status(command: list[str]) -> int:

@@ -31,6 +31,10 @@ LIBRARIES = {
     "augmentation": ("torch",),
     "scoring": ("transformers", "accelerate"),
 }
+TRL_DEFAULTS = (
+    "The rows LoRA and SFT have TRL's defaults. So PyTorch uses gradient checkpointing, and computes each update's "
+    "entropy and token accuracy, which Solvent does not log."
+)
 
 
 class Row(NamedTuple):
@@ -75,14 +79,16 @@ def run(quick: bool, progress: Progress, only: str = "") -> Report:
     if only.lower() == GROWTH:
         return call_growth.run(quick, progress)
     results: list[dict[str, Any]] = []
-    for row in select_rows(only):
+    rows = select_rows(only)
+    for row in rows:
         calls = []
         for workload in list_workloads(row, quick):
             progress(f"{row.name}, {workload.batches} batches")
             sides = {side: measure(side, workload, progress) for side in SIDES}
             calls.append({"name": row.name, "batches": workload.batches, "is_calculated": False} | sides)
         results += [*calls, extrapolate(*calls)] if row.is_extrapolated else calls
-    return Report("local", {"calls": results}, (tabulate(results),))
+    remarks = (TRL_DEFAULTS,) if any(row.workload.script == "fine-tuning" for row in rows) else ()
+    return Report("local", {"calls": results}, (tabulate(results),), remarks)
 
 
 def select_rows(word: str) -> list[Row]:

@@ -2,6 +2,8 @@
 
 import importlib
 import json
+import os
+import sys
 from types import SimpleNamespace
 
 import pytest
@@ -44,6 +46,23 @@ def test_the_clock_leaves_out_imports_within_a_call(monkeypatch, tmp_path):
     spent.append(2)
     importlib.import_module("slow_outer")
     assert (sum(spent), clock.read()) == (12, 2)
+
+
+def test_a_growing_call_counts_the_process_that_compiles_for_it(monkeypatch, tmp_path):
+    monkeypatch.setattr(importlib._bootstrap, "_find_and_load", importlib._bootstrap._find_and_load)
+    for name in ("sched_getaffinity", "sched_setaffinity"):
+        monkeypatch.setattr(os, name, lambda *_: {0}, raising=False)
+    monkeypatch.setattr(sys, "argv", [])
+    child = [sys.executable, "-S", "-c", "import time\nwhile time.process_time() < 0.1: pass"]
+    (tmp_path / "script.py").write_text(f"import subprocess\nsubprocess.run({child!r}, check=True)")
+    assert call_growth.time_command([str(tmp_path / "script.py")]) >= 0.1
+
+
+def test_the_report_says_what_only_pytorch_computes_in_fine_tuning(monkeypatch):
+    monkeypatch.setattr(calls, "measure", lambda *_: {"cpu_seconds": 1.0})
+    monkeypatch.setattr(calls, "require_libraries", lambda *_: None)
+    assert calls.run(True, silent, only="SFT").remarks == (calls.TRL_DEFAULTS,)
+    assert not calls.run(True, silent, only="CNN").remarks
 
 
 @pytest.mark.extended
