@@ -26,7 +26,7 @@ QUICK_DIVISOR = 100
 FEATURES = 32
 ROW_BYTES = 4 * FEATURES + 8
 """A row's features in float32, and its label in int64."""
-COMPILING = "`verify --task` and `task run` compile in other processes. Their time counts too, with their imports."
+COMPILING = "`task run` compiles in another process. Its time counts too, with its imports."
 TASK_FILE = """import torch
 
 BATCH_SIZE, STEPS = {batch_size}, {steps}
