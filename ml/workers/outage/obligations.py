@@ -161,8 +161,8 @@ class _Reader:
         """Return the deadline of a demand that is made now."""
         if self._version < WEEK_SINCE:
             return self._from_now(self._duties.PLACE_STATE)
-        debt = debts.debt_of(self._state, task_id, self._account)
-        return self._clock + max(debts.compute_time_left(build_dry_run(self._state), debt), day_blocks(self._network))
+        time_left = debts.compute_time_left(build_dry_run(self._state), task_id, self._account)
+        return self._clock + max(time_left, day_blocks(self._network))
 
     def _list_accusations(self, task_id: bytes, task: Task) -> Iterator[Obligation]:
         board = proofs.AUDITS.get(self._state, task_id)

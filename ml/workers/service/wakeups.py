@@ -38,7 +38,7 @@ UNREMARKABLE = (
     *("_cursor", "_counts", "_swept"),
     *("programs", "distinct", "recomputation", "derived", "needs", "options", "starts", "footprints"),
     *("plans", "facts", "segment_operations", "stored_until", "expiries"),
-    *("keeping", "delivering"),
+    *("keeping", "delivering", "round_ends", "stalls"),
     *("progress", "curves"),
     *("_nodes", "_next_node", "_versions", "_offers", "_obsolete"),
     *("replays", "from_reserve", "first_commitment", "summaries", "indexes", "frozen", "debtors", "debts", "waiters"),

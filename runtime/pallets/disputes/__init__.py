@@ -25,6 +25,7 @@ item                                      holds
 `COMMITMENTS`, `NEXT_COMMITMENT`          challenges that are not yet revealed
 `DEMANDS`, `APPEALS`, `DEMANDS_SINCE`     demands for states
 `DEBTORS`                                 the verifiers that owe demanded states
+`ROUND_ENDS`                              the validators' latest round for each answered demand
 `SEALED`                                  what a demanded state of a private task must decrypt to
 `TIMEOUTS`, `REVELATIONS`, `DEMAND_DUES`  the deadlines of moves, commitments and demands
 `DELIVERING`, `MODEL_DUES`                models that a committee is fetching, and all models' deadlines
@@ -83,10 +84,11 @@ from       to         when
 open       answered   `place_state` or `place_sealed`
 answered   delivered  a committee has signed for the state
 delivered  open       `demand_state` again: to appeal to the validators, or if the placement was lost
+answered   answered   the validators decide nothing in a round, whose time is added to the deadline
 answered   open       the placement fails before the debtor's deadline
 open       failed     the debtor misses its deadline, which dooms the proof or replaces the verifier
 answered   failed     the placement fails after that deadline, with the same result
-answered   failed     the placement is overdue, and the proof is already doomed
+answered   failed     the placement is overdue or has stalled for a week, and the proof is doomed
 =========  =========  ==================================================================================
 
 The other modules

@@ -3,6 +3,7 @@
 A debtor fails, and loses its stake, if its time ends without an answer that it served. If the validators report before
 then that they found no bytes, it may just have gone offline, so the demand waits for another answer. A committee that
 is full or silent decides nothing: the validators are asked until they sign or report, and audits and settlement wait.
+The debtor gets the time of those rounds back. So they delay a cheat's failure, but cannot bring an honest worker's.
 
 A solver that fails is not paid. A verifier that fails is replaced, and the proof stands.
 """
@@ -32,6 +33,7 @@ from solvent.runtime.pallets.disputes.storage import (
     DEMAND_DUES,
     DEMANDS,
     PALLET,
+    ROUND_ENDS,
     SEALED,
     Demand,
     DemandDue,
@@ -41,6 +43,7 @@ from solvent.runtime.pallets.disputes.storage import (
     VerifierWithheld,
 )
 from solvent.runtime.pallets.proofs.board import AWAITED, is_doomed
+from solvent.runtime.pallets.proofs.debts import add_stall
 from solvent.runtime.pallets.proofs.demands import add_time_to_waits
 from solvent.runtime.pallets.proofs.storage import DELIVERIES
 from solvent.runtime.pallets.workers.consent import has_declared
@@ -85,8 +88,11 @@ def process_demands(ctx: Context) -> None:
             _deliver(ctx, due.key, demand)
         elif ctx.clock >= demand.deadline:
             _fail(ctx, due.key, demand)
-        else:  # another check is scheduled for the deadline
+        elif demand.answered:  # one other check remains, and waits for the deadline
             DEMANDS.put(ctx.state, due.key, replace(demand, answered=False))
+            ROUND_ENDS.delete(ctx.state, demand.placement)
+        else:  # this is that check, and the deadline has moved
+            DEMAND_DUES.schedule(ctx.state, demand.deadline, due)
 
 
 def _deliver(ctx: Context, key: DemandKey, demand: Demand) -> None:
@@ -106,19 +112,36 @@ def _deliver(ctx: Context, key: DemandKey, demand: Demand) -> None:
 def _await_placement(ctx: Context, due: DemandDue, demand: Demand) -> None:
     """Check a placement again later.
 
-    If it has outlasted its committees' time, as when validators are asked again, extend the deadlines of all who need
-    the state. If the proof is doomed by then, fail the demand instead.
+    If the validators were asked again, or it has outlasted its committees' time, extend the deadlines of its debtor and
+    of all who need the state. A doomed proof waits a week at most for that: its demand then fails, by nobody's fault.
     """
-    items = blobs.ITEMS.get(ctx.state, demand.placement) if ctx.clock >= demand.deadline else None
+    stalled = _measure_stall(ctx.state, demand.placement)
+    items = blobs.ITEMS.get(ctx.state, demand.placement) if stalled or ctx.clock >= demand.deadline else None
     committee_blocks = 0 if items is None else compute_committee_blocks(ctx.state, items)
-    if items is not None and ctx.clock >= demand.deadline + committee_blocks:
+    is_overdue = items is not None and ctx.clock >= demand.deadline + stalled + committee_blocks
+    if stalled or is_overdue:
         ctx.consume(CALLS["disputes.timeout"])
-        if is_doomed(ctx.state, due.key.task, tasks.require_task(ctx.state, due.key.task)):
+        task_id = due.key.task
+        task = tasks.require_task(ctx.state, task_id)
+        all_stalled = add_stall(ctx, task_id, debtor_of(ctx.state, task, demand), stalled) if stalled else 0
+        has_waited_enough = is_overdue or all_stalled >= week_blocks(system.parameters(ctx.state))
+        if has_waited_enough and is_doomed(ctx.state, task_id, task):
             _fail(ctx, due.key, demand)
             return
-        DEMANDS.put(ctx.state, due.key, replace(demand, deadline=ctx.clock))
-        proofs.prolong_wait(ctx, due.key.task, ctx.clock + committee_blocks)
+        deadline = ctx.clock if is_overdue else demand.deadline + stalled
+        DEMANDS.put(ctx.state, due.key, replace(demand, deadline=deadline))
+        proofs.prolong_wait(ctx, task_id, deadline + committee_blocks)
     DEMAND_DUES.schedule(ctx.state, ctx.clock + POLL_BLOCKS, due)
+
+
+def _measure_stall(state: State, placement_id: bytes) -> int:
+    """Return the blocks of the validators' rounds that have ended undecided since the last check, and note this one."""
+    placement = blobs.PLACEMENTS.get(state, placement_id)
+    last_end = ROUND_ENDS.get(state, placement_id)
+    if placement is None or placement.deadline == last_end or not blobs.asked_validators(state, placement_id):
+        return 0
+    ROUND_ENDS.put(state, placement_id, placement.deadline)
+    return 0 if last_end is None else placement.deadline - last_end
 
 
 def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
@@ -170,6 +193,7 @@ def _close_demand(ctx: Context, key: DemandKey, demand: Demand, charge_parts: in
     The rest is refunded, and so is the holders' pay if there was no answer. ``fetching`` is for `proofs.end_delivery`.
     """
     DEMANDS.put(ctx.state, key, replace(demand, open=False))
+    ROUND_ENDS.delete(ctx.state, demand.placement)
     schedule_pruning(ctx, key, demand)
     debtor = debtor_of(ctx.state, tasks.require_task(ctx.state, key.task), demand)
     proofs.end_delivery(ctx, key.task, debtor, key.segment, fetching)
@@ -199,3 +223,6 @@ def check_demands(state: State) -> None:
     demanded = {demand.placement for _, demand in DEMANDS.items(state)}
     if any(placement not in demanded for placement in (*SEALED.keys(state), *DEBTORS.keys(state))):
         raise InvariantBroken("a sealed state or a debtor is kept for no demand")
+    answered = {demand.placement for _, demand in DEMANDS.items(state) if demand.open and demand.answered}
+    if not answered.issuperset(ROUND_ENDS.keys(state)):
+        raise InvariantBroken("a round of the validators is noted for no answered demand")

@@ -218,7 +218,7 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     debtor = proofs.require_debtor(ctx, args.task, args.segment, origin, args.secret)
     debt = debts.debt_of(ctx.state, args.task, debtor)
     network = system.parameters(ctx.state)
-    time_left = debts.compute_time_left(ctx, debt)
+    time_left = debts.compute_time_left(ctx, args.task, debtor)
     delivery_blocks = BEACON_BLOCKS + blobs.transfer_time(ctx.state, items)
     answer_blocks = max(time_left, day_blocks(network), network.blobs.answer_blocks)
     deadline = ctx.clock + answer_blocks + debt.open * delivery_blocks

@@ -262,6 +262,8 @@ SEALED: Map[bytes, Sealed] = PALLET.map("sealed", Hash, Sealed)
 """Placement of an encrypted state -> what it must decrypt to, as long as its demand is stored."""
 DEBTORS: Map[bytes, bytes] = PALLET.map("debtors", Hash, AccountId)
 """Placement of a stored demand -> the verifier that owes its state. Without an entry, the solver does."""
+ROUND_ENDS: Map[bytes, int] = PALLET.map("round_ends", Hash, U63)
+"""Placement of an answered demand -> the deadline of the validators' round, when it was last checked."""
 APPEALS: Map[bytes, bool] = PALLET.map("appeals", Hash, bool)
 """Placements of unanswered demands for a state that holders have already signed for: validators will hold these."""
 DEMANDS_SINCE = PALLET.value("demands_since", U63, 0)

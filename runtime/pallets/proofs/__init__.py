@@ -19,7 +19,8 @@ item                                           holds
 `DISPUTES`, `CONTESTED`                        open disputes with the solver, and about verifiers' passes
 `LOSSES`                                       who has lost disputes, and to whom
 `AWAITED`, `BACKLOG`, `DEBTS`, `WAITERS`       demanded states that are yet to be delivered
-`PLACED_STATES`                                the states with which they have answered
+`STALLS`                                       the time in which validators decided nothing about them
+`PLACED_STATES`                                the placements that have answered demands
 `POOLS`, `SHORTAGES`, `MILESTONES`             the stake that verifiers were drawn from, and waits for more
 `SETTLEMENTS`, `SETTLEMENT_HASHES`, `RESULTS`  the records of settled tasks
 `ORIGINS`, `FOOTINGS`                          which tasks a task starts from, and whether they settled

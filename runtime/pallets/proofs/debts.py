@@ -6,6 +6,8 @@ instead (`is_kept_by_verifiers`), and the solver may switch off.
 A debtor's week is a total for one proof. It runs while a demand is open, except for the time that deliveries take. So a
 chain of demands that are answered at the last moment holds a task no longer than one does, plus a day for each state
 that an audit needs.
+
+Rounds in which the validators decide nothing are not the debtor's fault, and take nothing from its week (`Stall`).
 """
 
 from __future__ import annotations
@@ -28,13 +30,26 @@ class Debt(Record):
     since: U63
     """The clock height up to which ``used`` counts."""
     used: U63
-    """The blocks of its week that it has used."""
+    """The blocks for which it has held up the proof. Its week is shorter by these, less those of its `Stall`."""
     fault: str
     """How a verifier has failed a demand, for `VerifierReplaced`; otherwise empty."""
 
 
+class Stall(Record):
+    """The time for which validators have decided nothing about the states of one debtor in one proof."""
+
+    blocks: U63
+    """Its length. Rounds about different states that overlap count once."""
+    until: U63
+    """The clock height at which the latest such round ended."""
+
+
+NO_STALL = Stall(blocks=0, until=0)
+
 DEBTS: Map[bytes, tuple[Debt, ...]] = PALLET.map("debts", Hash, tuple[Debt, ...])
 """Task -> the debts of its live proof."""
+STALLS: Map[tuple[bytes, bytes], Stall] = PALLET.map("stalls", tuple[Hash, AccountId], Stall)
+"""(task, debtor) -> its stall, if its entry in `DEBTS` has had one."""
 WAITERS: Map[bytes, tuple[bytes, ...]] = PALLET.map("waiters", Hash, tuple[AccountId, ...])
 """Task -> the verifiers of its live proof that have had to wait for a state."""
 
@@ -60,9 +75,19 @@ def put_debt(state: State, task_id: bytes, debt: Debt) -> None:
     DEBTS.put(state, task_id, (*others, debt))
 
 
-def compute_time_left(ctx: Context, debt: Debt) -> int:
+def compute_time_left(ctx: Context, task_id: bytes, debtor: bytes) -> int:
     """Return the blocks that are left of a debtor's week."""
-    return max(PLACE_STATE.blocks(system.parameters(ctx.state)) - _count_used(ctx, debt), 0)
+    stall = STALLS.get(ctx.state, (task_id, debtor)) or NO_STALL
+    used = max(_count_used(ctx, debt_of(ctx.state, task_id, debtor)) - stall.blocks, 0)
+    return max(PLACE_STATE.blocks(system.parameters(ctx.state)) - used, 0)
+
+
+def add_stall(ctx: Context, task_id: bytes, debtor: bytes, blocks: int) -> int:
+    """Give a debtor back the last ``blocks``, in which validators decided nothing. Return all that it has got back."""
+    before = STALLS.get(ctx.state, (task_id, debtor)) or NO_STALL
+    stall = Stall(blocks=before.blocks + min(blocks, ctx.clock - before.until), until=ctx.clock)
+    STALLS.put(ctx.state, (task_id, debtor), stall)
+    return stall.blocks
 
 
 def count_delay(ctx: Context, task_id: bytes) -> int:
@@ -100,6 +125,8 @@ def note_waiter(state: State, task_id: bytes, verifier: bytes) -> None:
 
 
 def delete_debts(state: State, task_id: bytes) -> None:
-    """Delete the debts and waiters of a proof that has ended."""
+    """Delete the debts, stalls and waiters of a proof that has ended."""
+    for debt in DEBTS.get(state, task_id) or ():
+        STALLS.delete(state, (task_id, debt.debtor))
     DEBTS.delete(state, task_id)
     WAITERS.delete(state, task_id)

@@ -203,12 +203,12 @@ def add_queue_waits(state: State) -> None:
 
 
 def prolong_wait(ctx: Context, name: bytes, until: int) -> None:
-    """Give opened audits and the challenge window their whole time from clock height ``until``, when a state is due."""
+    """Give waiting verifiers and the challenge window their whole time from height ``until``, when a state is due."""
     task, _, board = require_board(ctx.state, name)
     deadline = until + task.estimate.verdict_blocks
     end = until + task.estimate.challenge_blocks
     for place, audit in enumerate(board.audits):
-        if audit.status == OPENED and audit.deadline < deadline:
+        if audit.status == OPENED and audit.deadline < deadline and debts.has_waited(ctx.state, name, audit.verifier):
             board = put_audit(ctx, name, board, place, replace(audit, deadline=deadline))
     keep_window_open(ctx, name, end)
 

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
+from solvent.ml.workers.outage.obligations import list_obligations
 from solvent.runtime.codec import replace
-from solvent.runtime.pallets import balances, blobs, disputes, proofs, tasks, workers
-from solvent.runtime.pallets.blobs.storage import POOL, CommitteeDrawn, PlacementLost
+from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, tasks, workers
+from solvent.runtime.pallets.blobs.storage import POOL, CommitteeDrawn, PlacementFailed, PlacementLost
 from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
-from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
+from solvent.runtime.pallets.disputes.demands import POLL_BLOCKS
+from solvent.runtime.pallets.disputes.storage import ROUND_ENDS, StateDelivered, StateWithheld
+from solvent.runtime.pallets.proofs.debts import STALLS, compute_time_left, count_delay
+from solvent.runtime.pallets.tasks.candidates import build_dry_run
 from solvent.runtime.pallets.workers.consent import has_declared
 from tests.runtime.market.market import NAMES, SUBMITTER
 from tests.runtime.pallets.blobs.holder_market import BOND, HolderMarket
@@ -103,6 +109,70 @@ def test_an_inconclusive_round_is_repeated_from_scratch(is_served: bool) -> None
         market.to_reports()
         market.author(*[(key(one), blobs.ReportMissing(market.name)) for one in (ALICE, BOB)])
         assert market.loss_when_void() == market.stake
+
+
+class LongWeek(ValidatorHolderMarket):
+    """The same market, with a week of several rounds. Mutable."""
+
+    WEEK = 140
+
+    def other_parameters(self) -> dict[str, dict[str, Any]]:
+        return super().other_parameters() | {"disputes": {"clock_blocks": self.WEEK}}
+
+    def stall_for_a_week(self) -> int:
+        """Let the validators decide nothing, and return for how many blocks."""
+        round_blocks = blobs.compute_time(self.state, blobs.ITEMS.get(self.state, self.name) or ()) + REPORT_BLOCKS
+        rounds = self.WEEK // round_blocks + 1
+        for _ in range(rounds):
+            self.until_asked_again()
+        return rounds * round_blocks
+
+    def report_missing(self) -> None:
+        self.to_reports()
+        self.author(*[(key(one), blobs.ReportMissing(self.name)) for one in (ALICE, BOB)])
+        self.until_event(PlacementFailed)
+        self.skip(POLL_BLOCKS)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("returns", [True, False])
+def test_undecided_rounds_take_nothing_from_a_solvers_week_and_add_nothing(returns: bool) -> None:
+    market = LongWeek().answered()
+    first_deadline = market.record_of(market.segment).deadline
+    stalled = market.stall_for_a_week()
+    market.report_missing()
+    demand = market.record_of(market.segment)
+    assert (demand.open, demand.answered, demand.deadline) == (True, False, first_deadline + stalled)
+    obligations = list_obligations(market.state, account(market.solver))
+    assert [one.deadline for one in obligations if one.duty.startswith("deliver")] == [demand.deadline]
+    market.skip(demand.deadline - system.CLOCK.get(market.state) - 2)
+    assert market.auditors("opened") == [market.verifier], "only the verifier that waits has got more time"
+    if returns:
+        market.answered().submit(key(ALICE), blobs.SignReceipt(market.name))
+        market.until_event(StateDelivered)
+        assert market.stake == workers.locked(market.state, account(market.solver), market.task)
+    else:
+        market.until_event(StateWithheld, blocks=4)
+        assert market.until_void().slashed == market.stake
+        assert not list(STALLS.keys(market.state))
+    assert not list(ROUND_ENDS.keys(market.state))
+
+
+@pytest.mark.extended
+def test_a_later_demand_has_the_week_that_undecided_rounds_have_left() -> None:
+    """Two demands stall together, which gives the time back only once."""
+    market = LongWeek()
+    second, third = [segment for segment in range(1, 5) if segment != market.segment][:2]
+    market.submit(OUTSIDER, disputes.DemandState(market.task, second, b""))
+    away = LongWeek.WEEK // 2
+    market.skip(away)
+    market.author(*[(market.solver, market.answer_demand(segment)) for segment in (market.segment, second)])
+    stalled = market.stall_for_a_week()
+    market.skip(POLL_BLOCKS)
+    left = compute_time_left(build_dry_run(market.state), market.task, account(market.solver))
+    assert 0 <= LongWeek.WEEK - away - left <= 3 * POLL_BLOCKS
+    assert count_delay(build_dry_run(market.state), market.task) > away + stalled, "the stake's week still waits"
+    market.submit(OUTSIDER, disputes.DemandState(market.task, third, b""))
 
 
 @pytest.mark.extended
