@@ -264,11 +264,12 @@ def _search(ctx: Context, appointment: Appointment, task: Task, board: Board, ma
     may_be_taken = options.full_audit and _count_active(board_before_draw) and count_missing(task, board, options)
     if drawn or may_be_taken:
         note_pool(ctx.state, appointment.task, board_before_draw, pool)
+    absent = search_of(ctx.state, appointment.task, board).absent
     if count_missing(task, board, options) and _may_absent_return(ctx, appointment.task, board, pool):
         board = _draw_absent(ctx, appointment.task, task, board, randomness)
     task = refresh_status(ctx, tasks.require_task(ctx.state, appointment.task), board)
     if is_quiet(board) and _is_late(ctx, appointment.task, board):
-        board = release_stakes(ctx, appointment.task, task, board)
+        board = release_stakes(ctx, appointment.task, task, board, absent)
 
     if count_missing(task, board, options):
         _search_again(ctx, appointment, replace(board, since=_next_draw(ctx, appointment.task, board, market)))

@@ -17,13 +17,14 @@ fails (`verdicts`).
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from solvent.runtime.codec import AccountId, Hash, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups, system, tasks, workers
 from solvent.runtime.pallets.proofs.debts import count_delay
 from solvent.runtime.pallets.proofs.search import SEARCH_RECORDS, search_of
 from solvent.runtime.pallets.proofs.storage import (
-    DRAWN,
     PALLET,
     PASSED,
     PLACED_STATES,
@@ -61,17 +62,20 @@ def compute_week_start(ctx: Context, task_id: bytes, board: Board) -> int:
     return search_of(ctx.state, task_id, board).begun + count_delay(ctx, task_id)
 
 
-def release_stakes(ctx: Context, task_id: bytes, task: Task, board: Board) -> Board:
+def release_stakes(ctx: Context, task_id: bytes, task: Task, board: Board, absent: Collection[bytes]) -> Board:
     """Unlock the stakes that have waited for a week, and return the board, which the caller stores.
 
     Call it after a draw, for a board without open disputes. It waits for verifiers that are at work, so a cheat cannot
-    outlast a running audit. After two weeks, a verifier that is only drawn does not count: declining is free.
+    outlast a running audit. After two weeks, one that has only just been drawn again does not count: declining is free.
+    A new one always counts, or a cheat's accomplice could use up those weeks before it came.
+
+    :param absent: The verifiers that were absent before this draw.
     """
     week = staked_blocks(system.parameters(ctx.state))
     search = search_of(ctx.state, task_id, board)
     age = ctx.clock - compute_week_start(ctx, task_id, board)
-    undecided = [audit.status for audit in board.audits if audit.status in UNDECIDED]
-    if age < week or any(status != DRAWN or age < 2 * week for status in undecided):
+    undecided = [audit.verifier for audit in board.audits if audit.status in UNDECIDED]
+    if age < week or any(verifier not in absent or age < 2 * week for verifier in undecided):
         return board
     if not search.unstaked:
         SEARCH_RECORDS.put(ctx.state, task_id, replace(search, unstaked=ctx.clock))

@@ -20,7 +20,7 @@ from tests.support.chain import account
 
 WEEK = 28
 ONE_VERIFIER = replace(SPEC, verifiers=1)
-FIRST, SECOND = VERIFIERS[:2]
+FIRST, SECOND, NEWCOMER = VERIFIERS[:3]
 
 
 @pytest.fixture(autouse=True)
@@ -250,6 +250,46 @@ def test_a_cheat_does_not_outlast_a_verifier_at_work() -> None:
     market.skip(2 * WEEK + 8)
     assert (market.board.phase, market.auditors("opened")) == ("searching", [FIRST])
     assert market.stake(market.solver) == market.record.estimate.solver_lock
+
+
+def stall_for_two_weeks(verifiers: int = 1) -> ShortWeek:
+    """Return a market whose only verifier has declined, returned, stalled, and left just after `NEWCOMER` came."""
+    spec = replace(SPEC, verifiers=verifiers)
+    times = {"audit_acceptance_blocks": WEEK, "verdict_blocks": WEEK + 4, "dispute_opening_blocks": WEEK}
+    market = ShortWeek(verifiers=verifiers, spec=spec, **times)
+    market.prove_without(VERIFIERS[1:verifiers])
+    market.decline()
+    market.accept_audit(market.wait_for_draw())
+    market.skip(WEEK)
+    market.give_verdict(FIRST, 0)
+    market.skip(WEEK - 4)
+    market.submit(NEWCOMER, workers.Register("verifier", BOND, 400_000, 8))
+    while market.auditors("failed"):
+        market.skip(1)
+    return market
+
+
+@pytest.mark.parametrize("verifiers", [1, 2])
+def test_a_cheat_whose_accomplice_has_stalled_does_not_escape_a_new_verifier(verifiers: int) -> None:
+    """With two seats, further draws follow while the new verifier has yet to accept."""
+    market = stall_for_two_weeks(verifiers)
+    solver, stake = market.solver, market.record.estimate.solver_lock
+    market.skip(WEEK // 2)
+    assert NEWCOMER in market.auditors("drawn")
+    assert market.stake(solver) == stake
+    market.accept_audit(NEWCOMER)
+    market.skip(1)
+    market.give_verdict(NEWCOMER, 0)
+    open_dispute(market, NEWCOMER, 0)
+    win(market, NEWCOMER, 0)
+    assert market.worker(solver).slashed == stake
+
+
+def test_a_new_verifier_that_declines_gives_no_more_time_to_one_that_has_stalled() -> None:
+    market = stall_for_two_weeks()
+    assert market.decline() == NEWCOMER
+    assert market.wait_for_draw() == FIRST
+    assert market.stake(market.solver) == 0
 
 
 def test_a_slashed_verifier_does_not_use_up_the_solvers_week() -> None:
