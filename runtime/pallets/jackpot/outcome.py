@@ -31,7 +31,7 @@ from solvent.runtime.pallets.proofs.board import (
 )
 from solvent.runtime.pallets.proofs.lost_disputes import is_forfeit, record_loss
 from solvent.runtime.pallets.proofs.rewards import jackpot_share
-from solvent.runtime.pallets.proofs.storage import PROOFS, REVEALING, WINDOW, Board
+from solvent.runtime.pallets.proofs.storage import PROOFS, REPLACED, REVEALING, WINDOW, Board
 from solvent.runtime.pallets.proofs.verdicts import slash_verifier
 from solvent.runtime.pallets.tasks.duties import EXPOSE, MISSED_MOVE, OPEN_BET
 from solvent.runtime.state import State
@@ -40,16 +40,16 @@ from solvent.runtime.weights import CALLS
 
 @PALLET.on_initialize
 def process_rounds(ctx: Context) -> None:
-    """Conclude the scheduled boards whose bets are decided, and refund the bets on proofs that have ended."""
+    """Conclude the scheduled boards whose bets are decided, and refund the bets that never will be."""
     market = workers.parameters(ctx.state)
     for item in proofs.REVELATIONS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
         ctx.consume(CALLS["jackpot.look"])
         board = proofs.AUDITS.get(ctx.state, item.task)
         if board is None or board.attempt != item.attempt or not proofs.is_live(board):
             _refund_bets(ctx, item.task, item.attempt, range(item.place))
-        elif board.phase != REVEALING:  # a verifier whose stake was unlocked (`proofs.overdue`) answers no bet
-            proven = [index for index, audit in enumerate(board.audits) if audit.proven]
-            _refund_bets(ctx, item.task, item.attempt, proven)
+        elif board.phase != REVEALING:  # a verifier that was replaced or unstaked (`proofs.overdue`) answers no bet
+            ended = [index for index, audit in enumerate(board.audits) if audit.proven or audit.status == REPLACED]
+            _refund_bets(ctx, item.task, item.attempt, ended)
         elif _is_decided(ctx, item.task, board):
             ctx.consume(CALLS["jackpot.deadline"] + CALLS["jackpot.deadline.audit"] * len(unproven(board)))
             _conclude(ctx, item.task, board)

@@ -263,6 +263,8 @@ def replace_verifier(
         audit = replace(audit, segments=audit.failed[:1], failed=audit.failed[:1], required=())
     board = require_segments(board, audit.failed)
     board = put_audit(ctx, name, board, place, replace(audit, status=REPLACED, deadline=0))
+    if any(is_doubted(ctx.state, name, board, place) for is_doubted in IS_DOUBTED):
+        schedule_jackpot_check(ctx, name, board, ctx.clock)  # which refunds the bets: the search may never end
     if board.phase != SEARCHING and not is_doomed(ctx.state, name, task):
         board = start_search(ctx, name, board)
     return task, board

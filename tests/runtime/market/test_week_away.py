@@ -330,6 +330,16 @@ def test_a_verifier_that_stays_away_from_a_demand_is_replaced_and_the_proof_stan
 
 
 @pytest.mark.extended
+def test_a_bet_on_a_verifier_that_fails_a_demand_is_refunded_without_a_successor(homes: Homes) -> None:
+    task = demand_of_absent_verifier(homes)
+    homes.step(first=[(SECOND, homes.rules.jackpot.Commit(task, account(VERIFIER), bytes(32)))])
+    assert balances.ACCOUNTS.get(homes.state, account(SECOND)).held > 0
+    homes.switch_off(WEEK + HOUR, SOLVER, VERIFIER)
+    assert (homes.slashed(task), homes.board(task).phase) == ({VERIFIER}, "searching")
+    assert balances.ACCOUNTS.get(homes.state, account(SECOND)).held == 0
+
+
+@pytest.mark.extended
 def test_nobody_owes_the_states_of_a_full_audit_before_its_window(homes: Homes) -> None:
     task = leave_after_proof(homes, FULL)
     homes.until_audit(task, "opened")
