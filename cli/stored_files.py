@@ -21,7 +21,7 @@ from solvent.ml.submitter.engine.cache_limit import list_weights
 from solvent.ml.workers.resources.limits import BLOBS
 from solvent.ml.workers.resources.task_folders import CHECKPOINTS, list_task_folders, list_used_downloads, read_end_time
 
-SUBMITTER_FOLDERS = ("tasks", "runs", "workloads", "compared", "verify", "replaced", "results", "evidence")
+SUBMITTER_FOLDERS = ("tasks", "runs", "workloads", "verify", "replaced", "results", "evidence")
 """What a submitter keeps in the data directory, besides its cache of weights."""
 DEPTHS = ("", "*/", "*/*/")
 """How deep below a folder chains and work directories are looked for."""

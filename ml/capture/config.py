@@ -106,8 +106,6 @@ class TrainingConfig:
     """Whether a few steps of the program are compared with PyTorch."""
     given: OriginalData | None = None
     """What the comparison reads by itself, instead of ``train``."""
-    source_file: str | None = None
-    """The task file, if any. While it is unchanged, the comparison with PyTorch is not repeated."""
     processor: Any = None
     """The tokenizer or processor that made the samples. The task fixes the files of its ``save_pretrained``."""
     loop_name: str = ""

@@ -26,7 +26,7 @@ def from_recording(
     """Return the `TrainingConfig` that trains on exactly the recorded batches, with the recorded rates.
 
     :param loss: the loss of (model, batch), before the micro-batch's weight.
-    :param settings: further fields of `TrainingConfig`, such as ``clip_norm`` and ``source_file``.
+    :param settings: further fields of `TrainingConfig`, such as ``clip_norm``.
     :raises DataMalformed: if the batches cannot be stored in one shape, or need more programs than the task may have.
     """
     updates = recording.updates

@@ -127,7 +127,6 @@ def _from_trainer(
         for_verification,
         initial=names.get("INITIAL"),
         reinitialize=True,
-        source_file=names.get("__file__"),
         quick_gelu=is_set(names, "QUICK_GELU"),
         compare=bool(names.get("COMPARE", True)),
         matmul=names.get("SOLVENT_MATMUL", "float32"),
@@ -198,7 +197,6 @@ def from_settings(
         quick_gelu=is_set(names, "QUICK_GELU"),
         matmul=names.get("SOLVENT_MATMUL", "float32"),
         compare=bool(names.get("COMPARE", True)),
-        source_file=names.get("__file__"),
     )
 
 

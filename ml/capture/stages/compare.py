@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 
 from solvent.ml.capture.batches.short_batches import describe_shorter, list_shorter
 from solvent.ml.capture.config import CustomStep
@@ -19,7 +18,6 @@ from solvent.ml.capture.trace.half_weights import formats_of
 from solvent.ml.capture.trace.standard_step import NO_EVALUATION, CapturedTask
 from solvent.ml.capture.user_step.objective import ObjectiveError
 from solvent.ml.capture.validate.comparison import Compared, DifferentTraining, compare_training
-from solvent.ml.capture.validate.comparison_cache import comparing_once
 from solvent.ml.capture.validate.diagnosis import UNKNOWN_CAUSE
 from solvent.ml.capture.validate.reference_loop import compare_recording
 from solvent.ml.capture.validate.reference_step import ReferenceStep
@@ -51,9 +49,8 @@ def compare_with_pytorch(compilation: Compilation, may_compare: Callable[[Bundle
     elif not may_compare(cheapest):
         compared = Compared(0, is_unpadded=True)
     else:
-        compare = partial(_compare_forms, compilation)
         try:
-            compared = comparing_once(cheapest, compilation.scalars, compilation.start, config.source_file, compare)
+            compared = _compare_forms(compilation)
         except DifferentTraining as error:
             if UNKNOWN_CAUSE in str(error) and (cause := _find_installed_cause(compilation)):
                 error.args = (str(error).replace(UNKNOWN_CAUSE, cause),)

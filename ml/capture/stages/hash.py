@@ -30,7 +30,7 @@ def hash_task(compilation: Compilation, caches_weights: bool) -> None:
     compilation.forms = compilation.encode_forms()
     compilation.scalars = captured.scalars.astype("<f4").tobytes()
     start = build_start(captured, compilation.training.tensors, compilation.halves) if compilation.has_weights else {}
-    if caches_weights:  # hash once, for both the cache and the comparison's key
+    if caches_weights:  # their cache needs the roots; this shows progress, and keeps few of them in memory
         start = {name: note_root(start[name].view(), root) for name, root in hash_weights(start).items()}
     compilation.start = start
 

@@ -47,6 +47,17 @@ NEW_RUNS = [
     "sweep FILE --set lr=0.1,0.01",
     "evaluate FILE",
 ]
+FAILING_COMPARISON = """
+COMPARE = True
+class Counting(torch.nn.Linear):
+    calls = 0
+    def forward(self, x):
+        self.calls += 1
+        return super().forward(x) / self.calls
+def build():
+    model = Counting(3, 1)
+    return model, torch.nn.MSELoss(), torch.optim.SGD(model.parameters(), lr=0.1)
+"""
 
 
 class Payer:
@@ -288,10 +299,9 @@ def test_the_budget_of_a_resumed_run_includes_what_it_paid_before(
 @pytest.mark.thorough
 @pytest.mark.parametrize("line", ["submit {} --name public", "train {} --part 4"])
 def test_a_files_budget_is_refused_before_the_comparison(payer: Payer, tmp_path: Path, line: str) -> None:
-    (tmp_path / "compared.py").write_text(BUDGET_TASK + "COMPARE = True\n")
+    (tmp_path / "compared.py").write_text(BUDGET_TASK + FAILING_COMPARISON)
     line = line.format("compared.py")
     quote = payer.quote(line)
-    assert not data_path("compared").exists()
 
-    payer.pay(line, "--budget", quote)
-    assert data_path("compared").exists()
+    with pytest.raises(SolventError, match="calls of Counting is Python state"):
+        payer.invoke(line, "--budget", quote)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import copy
 import pickle
-from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -174,10 +173,9 @@ def large(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.extended
 @pytest.mark.usefixtures("large")
 def test_a_large_step_is_compared_on_a_shorter_batch_which_the_note_names(tmp_path: Path) -> None:
-    for _ in range(2):  # the second time from the cache
-        bundle = compile_task(replace(configure(pretrained(torch.bfloat16)), source_file=__file__), tmp_path)
-        assert bundle.compared_steps == 4
-        assert "2 samples of 16 tokens; the task trains on 4 samples of 64 tokens" in bundle.comparison_note
+    bundle = compile_task(configure(pretrained(torch.bfloat16)), tmp_path)
+    assert bundle.compared_steps == 4
+    assert "2 samples of 16 tokens; the task trains on 4 samples of 64 tokens" in bundle.comparison_note
     assert {one.shape for one in check_bytes(bundle.record.train).program.inputs if one.kind == "batch"} == {(4, 64)}
 
 
