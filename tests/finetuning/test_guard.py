@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -15,9 +16,12 @@ from lightning.pytorch.callbacks import EarlyStopping, ModelCheckpoint
 from lightning.pytorch.plugins import MixedPrecision
 from torch import Tensor, nn
 from torchmetrics import MeanMetric
-from transformers import Trainer, TrainerCallback, TrainingArguments
+from transformers import Trainer, TrainerCallback, TrainingArguments, default_data_collator
+from transformers.trainer_pt_utils import LabelSmoother
 
 from solvent.ml.capture.frontends.trainers import find_loop
+from solvent.ml.capture.frontends.trainers.guards import guard
+from solvent.ml.capture.frontends.trainers.guards.loss_guard import LossGuard
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
 from tests.finetuning import tiny
 from tests.finetuning.changing import Case, train_guarded, train_in_library
@@ -151,6 +155,72 @@ def test_a_callback_that_changes_a_librarys_own_model_within_a_part_is_refused()
     trainer = Trainer(tiny.build_bert(), arguments, train_dataset=rows, callbacks=[LessDropout])
     with pytest.raises(UnsupportedTrainer, match=r"in update 3.* p of Dropout"):
         replay_without_network(trainer, paid=[])
+
+
+def replay_with_collator(on_batch: Callable[[Any], Any], callbacks: Any = None) -> None:
+    """Replay 8 updates of a library's own loss. Once they are paid, the collator gives ``on_batch`` the trainer."""
+
+    def collate(rows: list[Any]) -> Any:
+        if paid:
+            on_batch(trainer)
+        return default_data_collator(rows)
+
+    paid: list[int] = []
+    rows = [{"input_ids": torch.arange(4, 8), "labels": 1}] * 80
+    arguments = TrainingArguments("out", max_steps=8, logging_steps=1, use_cpu=True, save_strategy="no")
+    trainer = Trainer(tiny.build_bert(), arguments, collate, rows, callbacks=callbacks)
+    replay_without_network(trainer, paid=paid)
+
+
+def test_a_collator_and_a_callback_that_change_nothing_cost_few_digests(monkeypatch: pytest.MonkeyPatch) -> None:
+    class Logging(TrainerCallback):
+        def on_log(self, _: Any, state: Any, *__: Any, **___: Any) -> None:
+            steps.append(state.global_step)
+
+    def note(self: LossGuard, *arguments: Any, **keywords: Any) -> Any:
+        if self._is_traced:
+            digested.append(arguments[4])
+        return validate(self, *arguments, **keywords)
+
+    steps: list[int] = []
+    digested: list[int] = []
+    validate = LossGuard.validate
+    monkeypatch.setattr(LossGuard, "validate", note)
+    monkeypatch.setattr(guard, "DIGEST_SPACING", 5)
+    replay_with_collator(lambda _: steps.append(0), [Logging])
+    assert digested in ([1, 6, 8], [1, 2, 7, 8])  # the library may set attributes in its first update
+
+
+@pytest.mark.parametrize(
+    ("find_owner", "name", "value"),
+    [
+        (lambda trainer: trainer.model.dropout, "p", 0.3),
+        (lambda trainer: trainer.model.config, "_attn_implementation_internal", "eager"),
+        (lambda trainer: trainer, "label_smoother", LabelSmoother()),
+        (lambda _: nn.functional, "dropout", nn.functional.alpha_dropout),
+        (lambda _: nn.Tanh, "forward", nn.Sigmoid.forward),
+    ],
+    ids=["layer", "configuration", "trainer", "function", "class"],
+)
+def test_a_collator_that_changes_a_librarys_loss_for_one_batch_is_refused(
+    find_owner: Callable[[Any], Any], name: str, value: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def change(trainer: Any) -> None:
+        patch.undo()
+        if trainer.state.global_step == 3:
+            patch.setattr(find_owner(trainer), name, value)
+
+    with monkeypatch.context() as patch, pytest.raises(UnsupportedTrainer, match="in update 4"):
+        replay_with_collator(change)
+
+
+def test_a_lasting_change_that_no_snapshot_has_is_refused_within_its_part(monkeypatch: pytest.MonkeyPatch) -> None:
+    def change(trainer: Any) -> None:
+        if trainer.state.global_step == 3:
+            monkeypatch.setattr(torch._VF, "dropout", lambda values, *_: values, raising=False)
+
+    with pytest.raises(UnsupportedTrainer, match="in update 8"):
+        replay_with_collator(change)
 
 
 def test_an_interrupt_within_a_part_is_not_hidden_by_a_refusal() -> None:

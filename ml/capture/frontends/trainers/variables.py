@@ -58,14 +58,14 @@ class SavedVariables:
             now = place.read()
             if now.keys() != before.keys() or any(now[key] is not before[key] for key in now):
                 return True
-        return not all(_is_equal(array, earlier) for array, earlier in self._copies)
+        return not all(is_equal(array, earlier) for array, earlier in self._copies)
 
     def restore(self) -> None:
         """Give all variables, tensors and arrays their earlier values."""
         for place, before in self.variables.items():
             place.restore(before)
         for array, earlier in self._copies:
-            if not _is_equal(array, earlier) and array.shape == earlier.shape:
+            if not is_equal(array, earlier) and array.shape == earlier.shape:
                 array[...] = earlier
 
     @contextmanager
@@ -108,7 +108,7 @@ def is_writable(value: Any) -> bool:
     return is_dense and not value.requires_grad and not value.is_inference()
 
 
-def _is_equal(array: Any, earlier: Any) -> bool:
+def is_equal(array: Any, earlier: Any) -> bool:
     """Return whether two tensors or arrays have the same values. NaN equals NaN here."""
     if array.shape != earlier.shape:
         return False

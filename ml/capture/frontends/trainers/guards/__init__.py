@@ -1,7 +1,10 @@
 """The checks that a library's loop, as it really runs, does the training that the task does.
 
-To compare the loss, the guard runs your step on placeholder tensors in every update. If trainer, model and data are the
-libraries' own, it may check only a part's first and last update, and after your callbacks.
+To compare the loss, the guard runs the step on placeholder tensors. If the step runs code of yours, it does so for
+every batch. A library's own step it runs in a part's first and last update. In between, after your callback, dataset,
+collator or sampler has run, it compares a snapshot of the trainer and the model (`loss_inputs`). It runs the step if
+that differs or is incomplete, or if it has not done so for 50 batches. So a change that the snapshot lacks, such as
+that of a library's global registry, is found by the end of its part if it lasts, and may be missed if it is undone.
 
 A callback's change between tasks is found only after paying if it:
 

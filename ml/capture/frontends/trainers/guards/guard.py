@@ -30,6 +30,7 @@ from solvent.ml.capture.frontends.trainers.guards.data_guard import (
 )
 from solvent.ml.capture.frontends.trainers.guards.length_guard import Length, LengthGuard
 from solvent.ml.capture.frontends.trainers.guards.loss_guard import LossGuard
+from solvent.ml.capture.frontends.trainers.guards.loss_inputs import LossInputs
 from solvent.ml.capture.frontends.trainers.guards.schedule_guard import ScheduleGuard
 from solvent.ml.capture.frontends.trainers.guards.step_digest import ComputeLoss, Shapes
 from solvent.ml.capture.frontends.trainers.guards.transcript import Settings, Transcript, read_options
@@ -44,11 +45,14 @@ from solvent.ml.capture.frontends.trainers.variables import SavedVariables, drop
 from solvent.ml.patching import assigning
 from solvent.ml.samples.recording import MicroBatch, Recording, seeded, split_fields
 
+DIGEST_SPACING = 50
+"""For how many batches a snapshot of its inputs may stand in for a digest of the loss."""
+
 
 class Guard:
     """The guard of one recorded training. Mutable.
 
-    :param list_roots: returns the objects from which the variables of the loss can be reached.
+    :param list_roots: returns the objects from which the variables of the loss can be reached, the loss's owner first.
     :param list_loaders: returns the running loop's loaders of training data.
     :param list_schedulers: returns its learning-rate schedulers.
     """
@@ -64,6 +68,10 @@ class Guard:
         self.has_users_loss = True
         """Whether the loss runs code of the user's. If not, it changes only if other code of the user's runs."""
         self._has_users_code_run = False
+        self._has_callback_run = False
+        self._loss_inputs: LossInputs | None = None
+        """As they were before a digest that was right, and ran no code of the user's."""
+        self._batches_since_digest = 0
         self._have_variables_changed = False
         """Whether a callback has changed a variable that the loss may read, since the last part ended."""
         self._model = model
@@ -156,6 +164,7 @@ class Guard:
         assert self._recording is not None
         self._batches = iter(self._recording.batches)
         self._transcript.rewind()
+        self._loss_inputs = None
         weights = ReplayWeightGuard(self._model, self._loss.digester.written, optimizer, load_update)
         with dropping_unknown(self._list_roots()), self._watching(weights):
             yield weights
@@ -209,7 +218,7 @@ class Guard:
     ) -> None:
         """Check the loss of the batch, as the loop would compute it now.
 
-        A library's own loss is checked after the user's code has run, and where a part begins or ends (``is_at_edge``).
+        A library's own loss is checked where a part begins or ends (``is_at_edge``), and if it may have changed.
         """
         assert self._weights is not None
         self._weights.note_checked_hooks()
@@ -222,13 +231,26 @@ class Guard:
                     )
                 self.has_users_loss |= digest.has_users_code  # such as a function in an attribute of the model
             return
-        may_differ = self.has_users_loss or self._has_users_code_run or self._weights.checked_hooks
-        if may_differ or is_at_edge or has_users_data(self._list_loaders()):
-            self._has_users_code_run = False
-            shapes = self._choose_shapes(self._batch)
-            with self.paused():
-                self._loss.validate(compute_loss, shapes, self._recording.constants, counters, self._update)
-            raise_caught_refusal()
+        runs_users_code = self.has_users_loss or self._has_users_code_run or bool(self._weights.checked_hooks)
+        self._batches_since_digest += 1
+        with self.paused():
+            is_suspect = not runs_users_code and self._may_inputs_differ()
+            self._has_users_code_run = self._has_callback_run = False
+            if runs_users_code or is_suspect or is_at_edge:
+                inputs = LossInputs(self._model, self._list_roots()[0]) if is_suspect else None
+                shapes = self._choose_shapes(self._batch)
+                digest = self._loss.validate(compute_loss, shapes, self._recording.constants, counters, self._update)
+                self._loss_inputs = None if digest.has_users_code else inputs
+                self._batches_since_digest = 0
+        raise_caught_refusal()
+
+    def _may_inputs_differ(self) -> bool:
+        """Return whether a callback or the user's data may have changed what a library's own loss reads."""
+        if not self._has_callback_run and not has_users_data(self._list_loaders()):
+            return False
+        if self._loss_inputs is None or self._batches_since_digest >= DIGEST_SPACING:
+            return True
+        return self._loss_inputs.may_have_changed()
 
     def look_ahead(
         self,
@@ -333,8 +355,12 @@ class Guard:
             self._loss.digester.validate_nodes()
 
     def note_users_code(self) -> None:
-        """Note that code of the user's runs, so that the next loss has to be checked."""
+        """Note that code of the user's runs within the step, so that the next loss has to be digested."""
         self._has_users_code_run = True
+
+    def note_callback(self) -> None:
+        """Note that a callback of the user's runs, which may change what the next loss reads."""
+        self._has_callback_run = True
 
     @contextmanager
     def watching_callback(self, hook: str, is_of_step: bool) -> Iterator[None]:

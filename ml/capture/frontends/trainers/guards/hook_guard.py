@@ -52,7 +52,7 @@ class HookGuard:
             with ExitStack() as stack:
                 stack.enter_context(self._streams.of_script())
                 if is_users_code:
-                    self._guard.note_users_code()
+                    self._guard.note_callback()
                     stack.enter_context(self._wrappers.watching())
                     if not EVALUATED_BATCH.match(hook):
                         stack.enter_context(self._guard.watching_callback(name, is_of_step))
