@@ -1,7 +1,8 @@
 """Proofs that find no verifier for a week: their stakes are unlocked, and the search goes on.
 
 Nothing settles unaudited, and a refund would give the model away. So a task can wait for ever. Its stakes wait
-only while verifiers are at work, which ones that stall in turn can prolong without limit (`release_stakes`):
+only while verifiers are drawn or at work (`release_stakes`). Verifiers that stall in turn can prolong that without
+limit, and so can new ones that decline in turn, for no fine:
 
 - The solver's is unlocked a week after the search began, without the time for which demanded states were held back.
   A private task also pays its solver then, since its submitter chose the verifiers and the keys. The week begins

@@ -292,6 +292,22 @@ def test_a_new_verifier_that_declines_gives_no_more_time_to_one_that_has_stalled
     assert market.stake(market.solver) == 0
 
 
+@pytest.mark.extended
+def test_new_verifiers_that_decline_in_turn_keep_a_stake_locked_for_free_until_none_is_left() -> None:
+    """SECURITY.md names this weakness."""
+    market = ShortWeek(verifiers=6, spec=ONE_VERIFIER, audit_acceptance_blocks=WEEK)
+    market.to_proved()
+    proved = market.number
+    for _ in VERIFIERS:
+        market.wait_for_draw()
+        market.skip(WEEK // 2)
+        assert market.stake(market.solver) == market.record.estimate.solver_lock
+        assert market.worker(market.decline()).slashed == 0
+    assert market.number > proved + 3 * WEEK
+    market.skip(WEEK // 2)
+    assert market.stake(market.solver) == 0
+
+
 def test_a_slashed_verifier_does_not_use_up_the_solvers_week() -> None:
     market = ShortWeek(verifiers=1, spec=ONE_VERIFIER)
     market.to_proved()
