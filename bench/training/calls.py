@@ -3,7 +3,7 @@
 Each side of a row runs a script of `solvent.bench.training.call_scripts` in a process of its own, on one core and with
 empty caches. The CPU time is that of the call without its imports, and the peak memory is that of the whole process.
 
-Each kind of call has two models. Tune Solvent to the first only, so that the second shows whether a gain is general.
+Do not tune Solvent to the last model of each kind of call: it shows whether a gain is general.
 """
 
 from __future__ import annotations
@@ -63,6 +63,10 @@ ROWS = (
     Row(
         "Trainer: three-layer RoBERTa",
         Workload("classification", "roberta", 200, words=16, shape=_shape(3, 96, 4, vocab_size=4000)),
+    ),
+    Row(
+        "Trainer: four-layer ELECTRA",
+        Workload("classification", "electra", 200, words=20, shape=_shape(4, 128, 4, vocab_size=6000)),
     ),
     Row("augmentation: small CNN", Workload("augmentation", "cnn", 200, 64, shape={"channels": [16, 32]})),
     Row(
