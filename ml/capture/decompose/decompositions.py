@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from functools import cache
 from typing import Any
@@ -12,18 +13,27 @@ from torch._decomp import core_aten_decompositions
 
 from solvent.ml.capture.decompose.gamma import digamma, log_gamma, polygamma
 
-HALVINGS, TERMS = 5, 8
+MAX_HALVINGS, TERMS = 20, 10
 
 
 def matrix_exponential(matrix: Tensor) -> Tensor:
-    """exp(A) = exp(A / 32)^32, by the first terms of its series: exact to rounding for norms up to 16."""
-    small, identity = matrix / 2**HALVINGS, torch.eye(matrix.shape[-1])
+    """Halve a matrix until its 1-norm is at most 1, sum the series, and square the result as often.
+
+    A program has no branches, so it computes all `MAX_HALVINGS` squares. A norm that needs more gives NaN.
+    """
+    norm = matrix.abs().sum(-2, keepdim=True).amax(-1, keepdim=True)
+    halvings = [norm > 2**count for count in range(MAX_HALVINGS)]
+    small = matrix
+    for is_needed in halvings:
+        small = torch.where(is_needed, small / 2, small)
+
+    identity = torch.eye(matrix.shape[-1])
     result = identity.expand_as(matrix)
     for term in range(TERMS, 0, -1):
         result = identity + small @ result / term
-    for _ in range(HALVINGS):
-        result = result @ result
-    return result
+    for is_needed in halvings:
+        result = torch.where(is_needed, result @ result, result)
+    return torch.where(norm > 2**MAX_HALVINGS, math.nan, result)
 
 
 def fake_quantize(source: Tensor, scale: float, zero: int, least: int, most: int) -> tuple[Tensor, Tensor]:

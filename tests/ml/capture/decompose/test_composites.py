@@ -13,6 +13,7 @@ from torch.distributions import Categorical, Normal, kl_divergence
 from torch.nn import functional
 
 from solvent.ml.capture.compile_file import capture_file
+from solvent.ml.capture.decompose.decompositions import MAX_HALVINGS, matrix_exponential
 from solvent.ml.training.bundle import Bundle
 from tests.ml.capture.double import Double
 from tests.ml.capture.lowering.layer_cases import (
@@ -142,6 +143,15 @@ def test_functions_train_as_in_double_precision(name: str) -> None:
     middle = Apply(FUNCTIONS[name]) if name in FUNCTIONS else Product() if name == "a bilinear layer" else nn.Tanh()
     error, where = Double(between(middle), LOSSES.get(name, nn.CrossEntropyLoss()), vectors()).train(STEPS).worst
     assert error < BOUND, (where, error)
+
+
+def test_a_matrix_exponential_follows_the_norm_of_each_matrix_in_a_batch() -> None:
+    sizes = torch.tensor([0, 0.01, 1, 16, 64, 1000]).view(-1, 1, 1)
+    rotation, decay = torch.tensor([[0.0, -1], [1, 0]]), torch.tensor([[-1.0, 1], [0.5, -0.5]])
+    matrices = torch.cat([sizes * rotation, sizes * decay])
+    error = matrix_exponential(matrices) - torch.matrix_exp(matrices.double())
+    assert (error.abs() <= 4e-7 * sizes.repeat(2, 1, 1).clamp(min=1)).all()
+    assert matrix_exponential(2.0 ** (MAX_HALVINGS + 1) * rotation).isnan().all()
 
 
 @pytest.mark.extended
