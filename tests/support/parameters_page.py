@@ -161,7 +161,7 @@ ROWS = (
     Row("market.maximum_capacity", "most jobs of a worker in one role", NUMBER),
     Row(
         "market.maximum_attempts",
-        "solvers that a task tries before it fails, without those that declined or were absent",
+        "solvers that a task tries before it fails, without those that declined or left a training",
         NUMBER,
     ),
     Row("market.maximum_segments", "most segments of a task", NUMBER),
