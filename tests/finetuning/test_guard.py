@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import math
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +14,7 @@ import lightning
 import numpy as np
 import pytest
 import torch
+from datasets import Dataset
 from lightning.pytorch.callbacks import EarlyStopping, ModelCheckpoint
 from lightning.pytorch.plugins import MixedPrecision
 from torch import Tensor, nn
@@ -22,8 +25,9 @@ from transformers.trainer_pt_utils import LabelSmoother
 from solvent.ml.capture.frontends.trainers import find_loop
 from solvent.ml.capture.frontends.trainers.guards import guard
 from solvent.ml.capture.frontends.trainers.guards.loss_guard import LossGuard
+from solvent.ml.capture.frontends.trainers.guards.loss_inputs import LossInputs
 from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
-from tests.finetuning import tiny
+from tests.finetuning import public_recipes, tiny
 from tests.finetuning.changing import Case, train_guarded, train_in_library
 from tests.finetuning.guarded_trainers import (
     Mean,
@@ -157,6 +161,28 @@ def test_a_callback_that_changes_a_librarys_own_model_within_a_part_is_refused()
         replay_without_network(trainer, paid=[])
 
 
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        (lambda trainer: setattr(trainer.model.get_input_embeddings(), "neftune_noise_alpha", 1.0), "alpha of 1.0"),
+        (lambda trainer: trainer.neftune_hook_handle.remove(), "removes NEFTune's hook"),
+    ],
+    ids=["weaker", "off"],
+)
+def test_a_callback_that_changes_neftunes_noise_is_refused(change: Callable[[Any], Any], message: str) -> None:
+    class Annealing(TrainerCallback):
+        def on_epoch_end(self, *_: Any, **__: Any) -> None:
+            change(trainer)
+
+    paid: list[int] = []
+    rows = [{"input_ids": torch.arange(4, 8), "labels": 1}] * 16
+    arguments = TrainingArguments("out", num_train_epochs=2, use_cpu=True, save_strategy="no", neftune_noise_alpha=5.0)
+    trainer = Trainer(tiny.build_bert(), arguments, train_dataset=rows, callbacks=[Annealing])
+    with pytest.raises(UnsupportedTrainer, match=message):
+        replay_without_network(trainer, paid=paid)
+    assert paid == [2]
+
+
 def replay_with_collator(on_batch: Callable[[Any], Any], callbacks: Any = None) -> None:
     """Replay 8 updates of a library's own loss. Once they are paid, the collator gives ``on_batch`` the trainer."""
 
@@ -172,23 +198,50 @@ def replay_with_collator(on_batch: Callable[[Any], Any], callbacks: Any = None) 
     replay_without_network(trainer, paid=paid)
 
 
-def test_a_collator_and_a_callback_that_change_nothing_cost_few_digests(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def digested(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The updates of the replay whose loss the guard has digested."""
+
+    def note(self: LossGuard, *arguments: Any, **keywords: Any) -> Any:
+        if self._is_traced:
+            updates.append(arguments[4])
+        return validate(self, *arguments, **keywords)
+
+    updates: list[int] = []
+    validate = LossGuard.validate
+    monkeypatch.setattr(LossGuard, "validate", note)
+    return updates
+
+
+def test_a_collator_and_a_callback_that_change_nothing_cost_few_digests(
+    digested: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
     class Logging(TrainerCallback):
         def on_log(self, _: Any, state: Any, *__: Any, **___: Any) -> None:
             steps.append(state.global_step)
 
-    def note(self: LossGuard, *arguments: Any, **keywords: Any) -> Any:
-        if self._is_traced:
-            digested.append(arguments[4])
-        return validate(self, *arguments, **keywords)
-
     steps: list[int] = []
-    digested: list[int] = []
-    validate = LossGuard.validate
-    monkeypatch.setattr(LossGuard, "validate", note)
     monkeypatch.setattr(guard, "DIGEST_SPACING", 5)
     replay_with_collator(lambda _: steps.append(0), [Logging])
     assert digested in ([1, 6, 8], [1, 2, 7, 8])  # the library may set attributes in its first update
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("name", ["lora with neftune", "sentences"])
+def test_an_idle_callback_costs_few_digests_in_other_trainers(name: str, digested: list[int]) -> None:
+    class Idle(TrainerCallback):
+        def on_step_end(self, *_: Any, **__: Any) -> None:
+            pass
+
+    if name == "sentences":
+        trainer = public_recipes.build_prompted(include_prompt=True)
+    else:
+        trainer = public_recipes.build_sft(public_recipes.adapt_llama, neftune_noise_alpha=5.0)
+    trainer.args.max_steps = 8
+    trainer.args.logging_steps = 100
+    trainer.add_callback(Idle)
+    replay_without_network(trainer, paid=[])
+    assert digested == [1, 2, 8]
 
 
 @pytest.mark.parametrize(
@@ -212,6 +265,32 @@ def test_a_collator_that_changes_a_librarys_loss_for_one_batch_is_refused(
 
     with monkeypatch.context() as patch, pytest.raises(UnsupportedTrainer, match="in update 4"):
         replay_with_collator(change)
+
+
+@pytest.mark.parametrize("place", ["partial", "transform"])
+def test_a_wrapped_function_of_the_data_that_changes_the_loss_for_one_batch_is_refused(place: str) -> None:
+    def change(finish: Callable[[Any], Any], rows: Any) -> Any:
+        trainer.model.dropout.p = 0.3 if paid and trainer.state.global_step == 3 else 0.1
+        return finish(rows)
+
+    paid: list[int] = []
+    rows = Dataset.from_list([{"input_ids": [4, 5, 6, 7], "labels": 1}] * 80)
+    collate = partial(change, default_data_collator) if place == "partial" else default_data_collator
+    if place == "transform":
+        rows.set_transform(lambda columns: change(dict, columns))
+    arguments = TrainingArguments("out", max_steps=8, use_cpu=True, save_strategy="no")
+    trainer = Trainer(tiny.build_bert(), arguments, collate, rows)
+    with pytest.raises(UnsupportedTrainer, match=r"in update 4.* p of Dropout"):
+        replay_without_network(trainer, paid=paid)
+
+
+@pytest.mark.parametrize("tokens", [list(range(128)), torch.arange(128)], ids=["lists", "tensors"])
+def test_a_snapshot_gives_up_on_a_dataset_that_the_trainer_holds(tokens: Any) -> None:
+    trainer = Trainer(tiny.build_bert(), TrainingArguments("out", use_cpu=True))
+    trainer.train_dataset = [{"input_ids": copy.copy(tokens)} for _ in range(10_000)]
+    assert not LossInputs(trainer.model, trainer).may_have_changed()
+    trainer.test_dataset = list(trainer.train_dataset)
+    assert LossInputs(trainer.model, trainer).may_have_changed()
 
 
 def test_a_lasting_change_that_no_snapshot_has_is_refused_within_its_part(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any
 
 from torch.utils.data import DataLoader, IterableDataset
@@ -88,9 +89,12 @@ def list_data_roots(loaders: Sequence[Any]) -> list[Any]:
 
 
 def has_users_data(loaders: Sequence[Any]) -> bool:
-    """Return whether a dataset, collator or sampler of some loaders is code of the user's."""
-    components = (component for component in list_data_roots(loaders) if type(component) is not dict)
-    return any(is_users(getattr(component, "__module__", None) or "builtins") for component in components)
+    """Return whether a dataset, its transform, a collator or a sampler of some loaders is code of the user's."""
+    components = [component for component in list_data_roots(loaders) if type(component) is not dict]
+    formats = (getattr(component, "__dict__", {}).get("_format_kwargs") or {} for component in components)
+    components += [options.get("transform") for options in formats]  # as `datasets.Dataset.set_transform` keeps it
+    functions = (component.func if isinstance(component, partial) else component for component in components)
+    return any(is_users(getattr(function, "__module__", None) or "builtins") for function in functions)
 
 
 class DataGuard:

@@ -237,12 +237,17 @@ class Guard:
             is_suspect = not runs_users_code and self._may_inputs_differ()
             self._has_users_code_run = self._has_callback_run = False
             if runs_users_code or is_suspect or is_at_edge:
-                inputs = LossInputs(self._model, self._list_roots()[0]) if is_suspect else None
+                inputs = self._take_loss_inputs() if is_suspect else None
                 shapes = self._choose_shapes(self._batch)
                 digest = self._loss.validate(compute_loss, shapes, self._recording.constants, counters, self._update)
                 self._loss_inputs = None if digest.has_users_code else inputs
                 self._batches_since_digest = 0
         raise_caught_refusal()
+
+    def _take_loss_inputs(self) -> LossInputs:
+        if self._loss_inputs is not None and not self._loss_inputs.is_complete:
+            return self._loss_inputs  # another search would fail too
+        return LossInputs(self._model, self._list_roots()[0])
 
     def _may_inputs_differ(self) -> bool:
         """Return whether a callback or the user's data may have changed what a library's own loss reads."""

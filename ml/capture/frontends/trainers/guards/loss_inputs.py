@@ -11,6 +11,7 @@ global variables, and the values of the model's own tensors, which `weight_guard
 from __future__ import annotations
 
 import functools
+import math
 import operator
 import sys
 from argparse import Namespace
@@ -28,12 +29,15 @@ from solvent.ml.capture.frontends.trainers.variables import copy_array, is_equal
 from solvent.ml.capture.host.python_state import LEAVES
 from solvent.ml.capture.host.user_code import is_local
 
-MAX_ARRAY_BYTES = 2**20
+MAX_VALUES = 2**20
+"""The most variables and elements of a snapshot. A digest is cheaper than comparing a dataset that a trainer holds."""
+VALUES_PER_ARRAY = 1000
+"""Comparing a small array takes as long as comparing so many variables."""
 OF_THE_LOOP = frozenset(
     {"train_dataset", "eval_dataset", "data_collator", "_eval_dataloaders", "callback_handler", "model_init"}
     | {"compute_metrics", "preprocess_logits_for_metrics", "optimizer", "lr_scheduler", "accelerator"}
     | {"state", "control", "current_flos", "_tr_loss", "_total_loss_scalar", "_globalstep_last_logged"}
-    | {"_metrics", "_total_train_tokens"}
+    | {"_metrics", "_total_train_tokens", "_train_dataloader", "evaluator", "neftune_hook_handle"}
 )
 """A trainer's attributes that belong to its data, its evaluation or its loop's progress."""
 NOT_ENTERED = frozenset({"solvent"} | sys.stdlib_module_names)
@@ -43,8 +47,9 @@ class LossInputs:
     """The variables of a trainer and its model, as they are now."""
 
     def __init__(self, model: nn.Module, trainer: Any) -> None:
-        self._is_complete = True
-        """False if the search has met the script's own code, or a tensor that it does not copy, as a teacher's."""
+        self.is_complete = True
+        """False if the search has met the script's own code, too many values, or a tensor such as a teacher's."""
+        self._values_left = MAX_VALUES
         self._trainer = trainer
         self._objects: list[Any] = [torch, nn.functional]
         self._dicts: list[dict[Any, Any]] = []
@@ -53,16 +58,16 @@ class LossInputs:
         of_loop = map(vars(trainer).get, OF_THE_LOOP)
         seen = {id(known) for known in (trainer, *of_loop, *model.parameters(), *model.buffers())}
         waiting = [model, type(trainer), *self._read_trainer().values()]
-        while waiting and self._is_complete:
+        while waiting and self.is_complete:
             value = waiting.pop()
             if type(value) not in LEAVES and id(value) not in seen:
                 seen.add(id(value))
                 waiting += self._add(value)
-        self._sizes, self._members = self._read()
+        self._sizes, self._members = self._read() if self.is_complete else ([], [])
 
     def may_have_changed(self) -> bool:
         """Return False only if the snapshot is complete, and every variable in it is as it was."""
-        if not self._is_complete:
+        if not self.is_complete:
             return True
         sizes, members = self._read()
         is_same = sizes == self._sizes and all(map(operator.is_, members, self._members))
@@ -71,10 +76,10 @@ class LossInputs:
     def _add(self, value: Any) -> Iterable[Any]:
         """Watch an object, and return those that it leads to."""
         if isinstance(value, Tensor | np.ndarray):
-            if is_writable(value) and value.nbytes <= MAX_ARRAY_BYTES:
+            if is_writable(value) and self._reserve(VALUES_PER_ARRAY + math.prod(value.shape)):
                 self._copies.append((value, copy_array(value)))
             else:
-                self._is_complete = False
+                self.is_complete = False
             return ()
         if isinstance(value, type | FunctionType | ModuleType):
             return self._add_code(value)
@@ -93,12 +98,19 @@ class LossInputs:
         if (is_entered or isinstance(value, SimpleNamespace | Namespace | UserDict)) and type(value).__dictoffset__:
             self._objects.append(value)
             members += vars(value).values()
+        self._reserve(len(members))
         return members
+
+    def _reserve(self, values: int) -> bool:
+        """Count some values, and return whether the snapshot is still complete."""
+        self._values_left -= values
+        self.is_complete &= self._values_left >= 0
+        return self.is_complete
 
     def _add_code(self, code: type | FunctionType | ModuleType) -> Iterable[Any]:
         module = code.__name__ if isinstance(code, ModuleType) else code.__module__
         if is_local(module):
-            self._is_complete = False
+            self.is_complete = False
         if isinstance(code, FunctionType) or str(module).partition(".")[0] in NOT_ENTERED:
             return ()
         self._objects.append(code)

@@ -70,7 +70,12 @@ from solvent.ml.capture.frontends.trainers.libraries.hugging_face_support import
     list_local_features,
     validate_trainer,
 )
-from solvent.ml.capture.frontends.trainers.libraries.neftune import adding_noise, measure_lengths, remove_noise
+from solvent.ml.capture.frontends.trainers.libraries.neftune import (
+    adding_noise,
+    measure_lengths,
+    remove_noise,
+    validate_noise,
+)
 from solvent.ml.capture.frontends.trainers.libraries.preference_losses import prepare_batch, weighing_rows
 from solvent.ml.capture.frontends.trainers.libraries.several_datasets import find_shared_loss, rename_like
 from solvent.ml.capture.frontends.trainers.libraries.training_arguments import LIBRARIES
@@ -280,6 +285,7 @@ class TransformersLoop(LibraryLoop):
                     f"lr_scheduler_type: {type(trainer.lr_scheduler).__name__} follows the evaluation, but learning "
                     'rates must be known in advance; use a schedule such as "cosine"'
                 )
+            validate_noise(trainer)
             self._state = trainer.state
             self._running_model = model
             self._inputs = inputs

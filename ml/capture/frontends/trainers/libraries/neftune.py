@@ -25,6 +25,24 @@ UNKNOWN_LENGTH = (
     "neftune_noise_alpha is not supported with this loss: the noise depends on the length of the tokens that the model "
     "embeds, and those are not a field of the batch. Pass input_ids to the model as they are, or remove the argument"
 )
+CHANGED_NOISE = (
+    "a hook or callback {change}, and the trainer has neftune_noise_alpha={alpha}. All steps add the same noise: "
+    "change it between two calls"
+)
+
+
+def validate_noise(trainer: Any) -> None:
+    """Raise `UnsupportedTrainer` unless the running loop's hook adds the noise that `adding_noise` does."""
+    alpha = trainer.neftune_noise_alpha
+    handle = getattr(trainer, "neftune_hook_handle", None)
+    if alpha is None or handle is None:
+        return
+    embeddings = trainer.model.get_input_embeddings()
+    if handle.id not in embeddings._forward_hooks:
+        raise UnsupportedTrainer(CHANGED_NOISE.format(change="removes NEFTune's hook", alpha=alpha))
+    if embeddings.neftune_noise_alpha != alpha:  # the library's hook reads this copy
+        change = f"gives the embeddings a neftune_noise_alpha of {embeddings.neftune_noise_alpha}"
+        raise UnsupportedTrainer(CHANGED_NOISE.format(change=change, alpha=alpha))
 
 
 def measure_lengths(trainer: Any, batch: Mapping[str, Any]) -> dict[str, Tensor]:
