@@ -76,7 +76,7 @@ ACCIDENT_DIMENSIONS: dict[str, tuple[Any, ...]] = {
     "proxies": (False, False, True),
     "matmul_blocks": (0, 1, 1, 1, 5, 30, 30),
 }
-"""What games with accidents draw. On the slowest machines, a replay outlasts the deadline of a demand."""
+"""What games with accidents draw."""
 ACCIDENT_CHEATS = {
     "false challenges": 4,
     "false verdicts": 3,

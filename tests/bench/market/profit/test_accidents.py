@@ -66,13 +66,14 @@ def test_workers_that_accept_copied_keys_are_noticed(part: str, secret: str, mon
 @pytest.mark.extended
 @pytest.mark.thorough
 def test_a_solver_whose_deliveries_wait_behind_a_replay_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    setting = PRIVATE._replace(tasks=("exact",), verifiers=3, roles=("verifier",), matmul_blocks=30)
+    """A cheating verifier is drawn and disputes a segment, whose replay takes longer than the week for a demand."""
+    setting = PRIVATE._replace(tasks=("exact",), roles=("verifier",), percent=90, matmul_blocks=30, week_hours=1)
     demands = Tactic("repeat", ("disputes.demand_state",), "any", "DisputeOpened")
     strategy = Strategy(1, setting, (Tactic("cheat", how="false verdicts"), demands))
     assert not list_faults(strategy)
     start = SlowJobs.start
-    monkeypatch.setattr(SlowJobs, "start", lambda jobs, name, *rest: start(jobs, name[:32], *rest))
-    assert (POORER, "solver") in list_faults(strategy)
+    monkeypatch.setattr(SlowJobs, "start", lambda jobs, name, *rest: start(jobs, name.removesuffix(b"deliver"), *rest))
+    assert list_faults(strategy) == {(POORER, "solver")}
 
 
 @pytest.mark.extended
