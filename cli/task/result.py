@@ -42,7 +42,7 @@ from solvent.runtime.pallets.tasks import OVER
 @option(
     "--force",
     is_flag=True,
-    help="Overwrite model.safetensors. With --folder, keep no backup of another task's unchanged model.",
+    help="Overwrite a different model.safetensors. With --folder, keep no backup of another task's unchanged model.",
 )
 @option("--state", type=OUTPUT_FILE, help="Also write the training state with the optimizer, for --continue.")
 @option("--bundle", type=UserPath(), help="Score on this compiled folder. Default: the submitted one.")
@@ -69,15 +69,12 @@ def result(
         validate_destination(folder)  # before anything is downloaded
     elif options["include_data"]:
         raise click.UsageError("--include-data needs --folder")
-    may_overwrite = folder is not None or options["force"] or is_out_named()
-    _require_free(out, may_overwrite)
     compiled = open_compiled(bundle) if bundle else kept_bundle(name)
     warnings: list[str] = []
     with Client(url) as client, redirect_stdout(sys.stderr) if as_json else nullcontext():
         if options["suri"]:
             secret_key = read_secret(options["suri"])
             _await_model(client, name, secret_key, Display(sys.stderr if as_json else None))
-            _require_free(out, may_overwrite)  # that may have taken hours
         else:
             _require_over(client, name)
         if options["accept"]:
@@ -93,6 +90,7 @@ def result(
             options["force"],
             warnings.append,
             options["include_data"],
+            may_overwrite=folder is not None or options["force"] or is_out_named(),
         )
         audited = not list_unaudited(client, name, with_ancestors=True)
     if folder:
@@ -129,11 +127,6 @@ def result(
         say(f"Loss {fetched.loss:.4f} {describe_loss_rows(compiled)} (with dropout)")
     else:
         say("Test accuracy unknown: this machine has no test set for the task.")
-
-
-def _require_free(out: Path, may_overwrite: bool) -> None:
-    if not may_overwrite and out.exists():
-        fail(f"{out} exists already; choose a file with --out, or overwrite it with --force")
 
 
 def _require_over(client: Client, task_id: bytes) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import filecmp
 import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -15,17 +16,18 @@ from solvent.certificates.weights import name_model
 from solvent.client import BadAnswer, BlobFailed, Client
 from solvent.extrinsics.balance_checks import Reader
 from solvent.formats.model_format import PLAIN, ModelFormat, find_format
-from solvent.machine.atomic_files import delete_abandoned, write_pieces
+from solvent.machine.atomic_files import delete_abandoned, temporary_beside, write_pieces
 from solvent.machine.directories import data_path
 from solvent.ml import training
 from solvent.ml.backend.folders.consent import validate_consent
 from solvent.ml.backend.inputs.kept_bundles import kept_bundle
 from solvent.ml.backend.trained_state import (
     TrainedState,
+    describe_divergence,
     require_finite,
 )
 from solvent.ml.progress import transferring
-from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.errors import NoResult, SubmitterError
 from solvent.ml.submitter.tasks.placed_models import fetch_placed_model, read_kept
 from solvent.ml.submitter.tasks.private_tasks import readable_blobs
 from solvent.ml.submitter.tasks.settled_audits import require_audited
@@ -128,28 +130,51 @@ def fetch_result(  # noqa: PLR0913 - the options of `solvent task result`
     discards_earlier: bool = False,
     warn: Callable[[str], None] = warn_user,
     include_data: bool = False,
+    *,
+    may_overwrite: bool = True,
 ) -> Result:
     """Write the model to ``out``, or certified to ``folder``, and the ``whole`` state. Raises `SolventError`.
 
     If neither a bundle nor the task says how the model is saved, ``out`` has the state's names, as in every release.
-    The last three arguments are those of `write_folder`.
+    ``discards_earlier``, ``warn`` and ``include_data`` are those of `write_folder`.
+
+    :param may_overwrite: whether ``out`` may be a file with other bytes than the model's.
     """
     trained = fetch_trained(client, task_id, bundle)
+    if not may_overwrite and _would_change(trained, out):
+        raise SubmitterError(
+            f"{out} exists already and differs from this task's model; choose a file with --out, or overwrite it with "
+            "--force"
+        )
     remember_delivered(task_id)
     if whole is not None:  # also that of a diverged training, to look into
         training.tensor_files.write_tensors(whole, trained.state)
     require_finite(trained)
     if folder is not None:
         tensor_count = write_folder(client, trained, folder, include_data, discards_earlier, warn)
-    elif bundle is None and trained.model_format == PLAIN:
-        tensors = {state_name: trained.state[state_name] for state_name in name_model(trained.state).values()}
-        training.tensor_files.write_model(out, tensors)
-        tensor_count = len(tensors)
     else:
-        tensor_count = trained.save(out)
+        tensor_count = _write_model(trained, out)
     accuracy = trained.accuracy(threads)
     loss = trained.loss(threads) if accuracy is None else None
     return Result(accuracy, loss, tensor_count)
+
+
+def _write_model(trained: Trained, path: Path) -> int:
+    """Write the model's file, and return its number of tensors."""
+    if trained.bundle is not None or trained.model_format != PLAIN:
+        return trained.save(path)
+    tensors = {state_name: trained.state[state_name] for state_name in name_model(trained.state).values()}
+    training.tensor_files.write_model(path, tensors)
+    return len(tensors)
+
+
+def _would_change(trained: Trained, path: Path) -> bool:
+    """Return whether writing the model would change an existing file. A model that has diverged is never written."""
+    if not path.exists() or describe_divergence(trained):
+        return False
+    with temporary_beside(path) as temporary:
+        _write_model(trained, temporary)
+        return not filecmp.cmp(temporary, path, shallow=False)
 
 
 def write_folder(

@@ -66,7 +66,7 @@ def test_a_files_seed_holds_unless_one_is_given(tmp_path: Path, monkeypatch: pyt
 
 
 @pytest.mark.extended
-def test_a_result_overwrites_the_default_file_only_if_told_to(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_result_overwrites_another_file_only_if_told_to(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("compiled").mkdir()
     capture_file(write_task(), Path("compiled"))
     own = Path("model.safetensors")
@@ -77,6 +77,19 @@ def test_a_result_overwrites_the_default_file_only_if_told_to(tmp_path: Path, mo
             own.write_bytes(b"mine")
             result = CliRunner().invoke(command, ["result", f"0x{task_id.hex()}", *options])
             assert (result.exit_code, own.read_bytes() == b"mine") == ((0, False) if options else (1, True))
+
+        model = own.read_bytes()
+        again = ["result", f"0x{task_id.hex()}", "--state", "state.safetensors"]
+        assert [CliRunner().invoke(command, again).exit_code for _ in range(2)] == [0, 0]
+        assert own.read_bytes() == model
+
+        Path("state.safetensors").unlink()
+        edited = model[:-1] + bytes([model[-1] ^ 1])
+        own.write_bytes(edited)
+        refused = CliRunner().invoke(command, again)
+        assert "model.safetensors exists already and differs from this task's model" in str(refused.exception)
+        assert (refused.exit_code, own.read_bytes()) == (1, edited)
+        assert list(Path().glob("*.safetensors*")) == [own]
 
 
 @pytest.mark.extended
