@@ -87,13 +87,13 @@ services:
   solver:
     <<: *worker
     build: {context: ., target: worker, args: [PIP_EXTRA_INDEX_URL]} # an index of PyTorch's CPU wheels, if that variable is set
-    command: [worker, solver, --from, //Solver, --metrics-port, "9615", --metrics-host, 0.0.0.0, --price, "50", --no-rejoin] # so that a solver that joins can ask less
+    command: [worker, solver, --from, //Solver, --metrics-port, "9615", --metrics-host, 0.0.0.0, --price, "50", --no-rejoin, --tolerant-tasks] # so that a solver that joins can ask less
     volumes: ["solver:/data"]
     networks: [solvent]
 
   verifier:
     <<: *worker
-    command: [worker, verifier, --from, //Verifier, --metrics-port, "9615", --metrics-host, 0.0.0.0, --url, "http://rpc-2:9944", --no-rejoin]
+    command: [worker, verifier, --from, //Verifier, --metrics-port, "9615", --metrics-host, 0.0.0.0, --url, "http://rpc-2:9944", --no-rejoin, --tolerant-tasks]
     volumes: ["verifier:/data"]
     networks: [solvent]
 

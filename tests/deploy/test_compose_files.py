@@ -120,6 +120,13 @@ def test_a_worker_restarts_after_a_reboot_but_does_not_rejoin_after_leaving(file
         assert "--no-rejoin" in services[name]["command"]
 
 
+@pytest.mark.parametrize("files", [PLAIN, FOUNDER, JOINER])
+def test_only_workers_with_public_keys_risk_their_stakes_in_tolerant_tasks(files: str, tmp_path: Path) -> None:
+    services = load_project(files, tmp_path)["services"]
+    consenting = {name for name, service in services.items() if "--tolerant-tasks" in (service.get("command") or [])}
+    assert consenting == ({"solver", "verifier"} if files == PLAIN else set())
+
+
 @pytest.mark.parametrize("files", [FOUNDER, JOINER])
 def test_a_variable_limits_the_relay_of_every_node(files: str, tmp_path: Path) -> None:
     services = load_project(files, tmp_path, SOLVENT_RELAY_BANDWIDTH="1MB")["services"]

@@ -14,7 +14,7 @@ from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.cli.worker.metrics import WorkerCollector
 from solvent.runtime.codec import replace as change
 from solvent.runtime.pallets import balances, caps, proofs, system, tasks, workers
-from solvent.runtime.pallets.workers import presence
+from solvent.runtime.pallets.workers import consent, presence
 from solvent.runtime.parameters import TOKEN
 from tests.ml.workers.home_machines import DAY, HOUR, MINUTE, SUBMITTER, TERMS, open_market, submit_with_floor
 
@@ -177,6 +177,16 @@ def test_workers_renew_only_after_the_upgrade_and_keep_their_open_task() -> None
         require_settled_unfined(market, task_id)
         sent = {(sent.who, type(sent.call), sent.fee) for sent in play(market, 3 * HOUR)}
         assert sent == {(name, workers.Renew, 0) for name in SOLVERS + VERIFIERS}
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_workers_opt_in_to_tolerant_tasks_only_after_the_upgrade() -> None:
+    with open_market(SOLVERS, VERIFIERS, version=consent.TOLERANT_CONSENT_SINCE - 1) as market:
+        assert play(market, 5 * MINUTE) == []
+        market.upgrade(Rules.of(system.RULES_VERSION))
+        play(market, 5 * MINUTE)
+        assert {who for who, _ in workers.TOLERATES.keys(market.state)} == set(map(account, SOLVERS + VERIFIERS))
 
 
 @pytest.mark.extended
