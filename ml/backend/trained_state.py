@@ -155,15 +155,14 @@ class _StoredTensor(NamedTuple):
 
     def is_equal_to(self, tensor: torch.Tensor) -> bool:
         """Return whether a dense tensor of this shape on the CPU has the same dtype and bits."""
-        import numpy as np
         import torch
 
-        from solvent.ml.capture.user_step.operation_digest import bytes_of
+        from solvent.ml.capture.user_step.operation_digest import bytes_of, have_same_bytes
 
         is_dense = type(tensor) in (torch.Tensor, torch.nn.Parameter) and tensor.layout == torch.strided
         if not is_dense or not tensor.is_cpu or tensor.dtype != self.dtype:
             return False
-        is_equal = np.array_equal(bytes_of(tensor), training.hashing.view_content(self.array))
+        is_equal = have_same_bytes(bytes_of(tensor), training.hashing.view_content(self.array))
         training.large_arrays.page_out(self.array)
         return is_equal
 

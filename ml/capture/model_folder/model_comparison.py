@@ -15,7 +15,6 @@ from operator import attrgetter
 from types import FunctionType
 from typing import Any
 
-import numpy as np
 import torch
 from torch import Tensor, nn
 from torch.nn.utils.parametrize import type_before_parametrizations
@@ -23,7 +22,7 @@ from torch.nn.utils.parametrize import type_before_parametrizations
 from solvent.formats.model_format import ADAPTER_NAME
 from solvent.ml.capture.init.lazy_weights import find_stored
 from solvent.ml.capture.model_folder.saving import UNSAVED
-from solvent.ml.capture.user_step.operation_digest import bytes_of
+from solvent.ml.capture.user_step.operation_digest import bytes_of, have_same_bytes
 
 TRUSTED_PACKAGES = ("torch", "transformers", "peft", "sentence_transformers", "trl", "accelerate", "solvent")
 """The packages whose hooks and wrappers only serve training, such as those of gradient checkpointing."""
@@ -197,7 +196,7 @@ def have_same_values(tensor: Tensor, loaded: Tensor) -> bool:
 
 def _have_same_bits(tensor: Tensor, other: Tensor) -> bool:
     has_same_type = tensor.shape == other.shape and tensor.dtype == other.dtype
-    return has_same_type and np.array_equal(bytes_of(tensor), bytes_of(other))
+    return has_same_type and have_same_bytes(bytes_of(tensor), bytes_of(other))
 
 
 def compare_tokenizers(tokenizer: Any, loaded: Any) -> Iterator[str]:

@@ -10,6 +10,7 @@ import hashlib
 from collections.abc import Mapping
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor
 from torch.multiprocessing.reductions import StorageWeakRef
@@ -23,6 +24,8 @@ from solvent.ml.capture.user_step.modes import training_mode
 
 PLAIN = (bool, int, float, complex, str, type(None), torch.dtype, torch.device, torch.layout, torch.memory_format)
 """Arguments that their ``repr`` describes."""
+COMPARED_BYTES = 2**18
+"""The bytes that are compared at once. NumPy allocates as many for its result."""
 
 
 class _Incomplete(Exception):
@@ -89,6 +92,12 @@ def bytes_of(tensor: Tensor) -> memoryview:
     if flat.numel() <= 1:  # which counts as contiguous with any stride
         flat = flat.clone(memory_format=torch.contiguous_format)
     return flat.view(torch.uint8).numpy().data
+
+
+def have_same_bytes(first: memoryview, second: memoryview) -> bool:
+    """Compare two flat views of bytes. Their own ``==`` is several times slower."""
+    pieces = (slice(start, start + COMPARED_BYTES) for start in range(0, len(first), COMPARED_BYTES))
+    return len(first) == len(second) and all(np.array_equal(first[piece], second[piece]) for piece in pieces)
 
 
 def _storage_of(tensor: Tensor) -> object:
