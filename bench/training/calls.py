@@ -90,7 +90,7 @@ def run(quick: bool, progress: Progress, only: str = "") -> Report:
             progress(f"{row.name}, {workload.batches} batches")
             sides = {side: measure(side, workload, progress) for side in SIDES}
             calls.append({"name": row.name, "batches": workload.batches, "is_calculated": False} | sides)
-        results += [*calls, extrapolate(*calls)] if row.is_extrapolated else calls
+        results += [*calls, extrapolate(calls[-1])] if row.is_extrapolated else calls
     remarks = (TRL_DEFAULTS,) if any(row.workload.script == "fine-tuning" for row in rows) else ()
     return Report("local", {"calls": results}, (tabulate(results),), remarks)
 
@@ -120,13 +120,17 @@ def measure(side: str, workload: Workload, progress: Progress, **environment: st
     return result | {"peak_bytes": case.usage[side].peak_bytes}
 
 
-def extrapolate(short: dict[str, Any], long: dict[str, Any]) -> dict[str, Any]:
-    """Calculate a call of `CALCULATED_BATCHES` from the time that each side takes for a further batch."""
-    factor = (CALCULATED_BATCHES - long["batches"]) / (long["batches"] - short["batches"])
-    result = long | {"batches": CALCULATED_BATCHES, "is_calculated": True}
+def extrapolate(call: dict[str, Any]) -> dict[str, Any]:
+    """Calculate a call of `CALCULATED_BATCHES` from the time that each side took after its first update.
+
+    That overstates Solvent's time a little, since it includes the last checks. The difference between two calls would
+    not, but it is smaller than the spread of their first checks.
+    """
+    factor = (CALCULATED_BATCHES - call["batches"]) / (call["batches"] - 1)
+    result = call | {"batches": CALCULATED_BATCHES, "is_calculated": True}
     for side in SIDES:
-        seconds = long[side]["cpu_seconds"]
-        result[side] = {"cpu_seconds": seconds + factor * (seconds - short[side]["cpu_seconds"])}
+        seconds = call[side]["cpu_seconds"]
+        result[side] = {"cpu_seconds": seconds + factor * (seconds - call[side]["first_update_seconds"])}
     return result
 
 

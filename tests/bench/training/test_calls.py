@@ -16,10 +16,11 @@ from solvent.cli.bench import command
 from tests.bench.reports import require_document
 
 
-def test_a_hundred_updates_are_calculated_from_two_runs_and_marked(monkeypatch):
+def test_a_hundred_updates_are_calculated_from_the_later_updates_and_marked(monkeypatch):
     def measure(side, workload, progress):
         fixed, each = (1, 2) if side == call_scripts.PYTORCH else (30, 1)
-        return {"cpu_seconds": fixed + each * workload.batches, "peak_bytes": 10**9, "loss": 1.0}
+        times = {"cpu_seconds": fixed + each * workload.batches, "first_update_seconds": fixed + each}
+        return times | {"peak_bytes": 10**9, "loss": 1.0}
 
     monkeypatch.setattr(calls, "measure", measure)
     monkeypatch.setattr(calls, "require_libraries", lambda *_: None)
