@@ -120,11 +120,11 @@ def _leak(builder: Builder, source: Ref, passed: Ref, slope: float) -> Ref:
 def softplus(builder: Builder, node: Application) -> Ref:
     """log(1 + exp(b x)) / b, and x itself where b x is above the threshold.
 
-    It is computed as max(z, 0) + log(1 + exp(-|z|)), which neither overflows nor cancels.
+    Small results keep their digits, since models divide by them or take their logarithm, as of a variance.
     """
     source, beta, threshold = first(node), node.argument(1, "beta", 1), node.argument(2, "threshold", 20)
     scaled = source if beta == 1 else builder.emit("mul", [source, builder.constant(float(beta))])
-    smooth = log_one_plus_exp(builder, scaled)
+    smooth = log_one_plus_exp(builder, scaled, keeps_tail=True)
     if beta != 1:
         smooth = builder.emit("div", [smooth, builder.constant(float(beta))])
     above = builder.emit("less", [builder.constant(float(threshold)), scaled])

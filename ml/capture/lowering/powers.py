@@ -89,12 +89,16 @@ def exp_minus_one(builder: Builder, source: Ref) -> Ref:
 
 @lowers("aten.cosh.default", "aten.sinh.default")
 def hyperbolic(builder: Builder, node: Application) -> Ref:
-    """(exp(x) + exp(-x)) / 2, and (e + e / (e + 1)) / 2 with e = exp(x) - 1, which keeps every digit near 0."""
+    """(exp(x) + exp(-x)) / 2, and (e + e / (e + 1)) / 2 with e = exp(|x|) - 1, which keeps every digit near 0.
+
+    The sign comes last, because e + 1 would cancel for a negative x.
+    """
     source, one, half = first(node), builder.constant(1.0), builder.constant(0.5)
     if node.name == "aten.cosh.default":
         exponentials = [builder.emit("exp", [signed]) for signed in (source, builder.emit("neg", [source]))]
     else:
-        minus_one = exp_minus_one(builder, source)
+        minus_one = exp_minus_one(builder, builder.emit("abs", [source]))
+        half = choose(builder, builder.emit("less", [source, builder.constant(0.0)]), -0.5, half)
         exponentials = [minus_one, builder.emit("div", [minus_one, builder.emit("add", [minus_one, one])])]
     return builder.emit("mul", [builder.emit("add", exponentials), half])
 
@@ -124,10 +128,17 @@ def log_of_one_plus(builder: Builder, source: Ref) -> Ref:
     return choose(builder, builder.emit("equal", [near, one]), source, result)
 
 
-def log_one_plus_exp(builder: Builder, source: Ref) -> Ref:
-    """log(1 + exp(z)), as max(z, 0) + log(1 + exp(-|z|)): it neither overflows nor cancels."""
+def log_one_plus_exp(builder: Builder, source: Ref, *, keeps_tail: bool = False) -> Ref:
+    """log(1 + exp(z)), as max(z, 0) + log(1 + exp(-|z|)), which does not overflow.
+
+    Its absolute error is that of rounding 1, so it is 0 below -17. With ``keeps_tail`` small results keep every digit,
+    for more nodes.
+    """
     small = builder.emit("exp", [builder.emit("neg", [builder.emit("abs", [source])])])
-    tail = builder.emit("log", [builder.emit("add", [builder.constant(1.0), small])])
+    if keeps_tail:
+        tail = log_of_one_plus(builder, small)
+    else:
+        tail = builder.emit("log", [builder.emit("add", [builder.constant(1.0), small])])
     return builder.emit("add", [builder.emit("maximum", [source, builder.constant(0.0)]), tail])
 
 

@@ -145,6 +145,18 @@ def test_functions_train_as_in_double_precision(name: str) -> None:
     assert error < BOUND, (where, error)
 
 
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    "function",
+    [lambda x: functional.softplus(x - 20).log() / 20, lambda x: (x - 20).sinh() * 1e-9 + (x + 20).sinh() * 1e-9],
+    ids=["softplus", "sinh"],
+)
+def test_functions_keep_their_digits_far_from_zero(function: Callable[[Tensor], Tensor]) -> None:
+    torch.manual_seed(4)
+    error, where = Double(between(Apply(function)), nn.CrossEntropyLoss(), vectors()).train(1).worst
+    assert error < BOUND, (where, error)
+
+
 def test_a_matrix_exponential_follows_the_norm_of_each_matrix_in_a_batch() -> None:
     sizes = torch.tensor([0, 0.01, 1, 16, 64, 1000]).view(-1, 1, 1)
     rotation, decay = torch.tensor([[0.0, -1], [1, 0]]), torch.tensor([[-1.0, 1], [0.5, -0.5]])
