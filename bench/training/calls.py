@@ -123,8 +123,8 @@ def measure(side: str, workload: Workload, progress: Progress, **environment: st
 def extrapolate(call: dict[str, Any]) -> dict[str, Any]:
     """Calculate a call of `CALCULATED_BATCHES` from the time that each side took after its first update.
 
-    That overstates Solvent's time a little, since it includes the last checks. The difference between two calls would
-    not, but it is smaller than the spread of their first checks.
+    That repeats Solvent's last checks, and leaves out that a longer training compares more updates before its first.
+    The difference between two calls is no better, since it is smaller than the spread of their first checks.
     """
     factor = (CALCULATED_BATCHES - call["batches"]) / (call["batches"] - 1)
     result = call | {"batches": CALCULATED_BATCHES, "is_calculated": True}
