@@ -109,7 +109,7 @@ def forgetful_node(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def local_training() -> Iterator[mock.Mock]:
     """Is called whenever the submitter computes a task's steps."""
-    with mock.patch.object(checkpoints, "Executor", wraps=checkpoints.Executor) as executor:
+    with mock.patch.object(checkpoints, "StepExecutor", wraps=checkpoints.StepExecutor) as executor:
         yield executor
 
 
@@ -259,7 +259,7 @@ def test_undoing_a_changed_evaluation_avoids_the_local_training(notebook: Notebo
     solvent.train(build("out", **BEST), **notebook.terms)
     for best_part in (4, 5):
         with (
-            mock.patch.object(checkpoints, "Executor", side_effect=KeyboardInterrupt),
+            mock.patch.object(checkpoints, "StepExecutor", side_effect=KeyboardInterrupt),
             pytest.raises(KeyboardInterrupt),
         ):
             solvent.train(build("out", best_part=best_part, **BEST), **notebook.terms)
