@@ -72,12 +72,20 @@ def inverse_hyperbolic(builder: Builder, node: Application) -> Ref:
         return _with_sign(builder, half, source)
     if node.name == "aten.acosh.default":
         excess = builder.emit("sub", [source, one])
-        root = builder.emit("sqrt", [builder.emit("mul", [excess, builder.emit("add", [source, one])])])
-        return log_of_one_plus(builder, builder.emit("add", [excess, root]))
+        root = builder.emit(
+            "mul", [builder.emit("sqrt", [side]) for side in (excess, builder.emit("add", [source, one]))]
+        )
+        return _unless_large(builder, source, log_of_one_plus(builder, builder.emit("add", [excess, root])))
     square = builder.emit("mul", [size, size])
     root = builder.emit("add", [one, builder.emit("sqrt", [builder.emit("add", [square, one])])])
     argument = builder.emit("add", [size, builder.emit("div", [square, root])])
-    return _with_sign(builder, log_of_one_plus(builder, argument), source)
+    return _with_sign(builder, _unless_large(builder, size, log_of_one_plus(builder, argument)), source)
+
+
+def _unless_large(builder: Builder, source: Ref, result: Ref) -> Ref:
+    """Return the result of asinh or acosh, or log(x) + log(2) where the square of x may overflow."""
+    far = builder.emit("add", [builder.emit("log", [source]), builder.constant(math.log(2))])
+    return choose(builder, builder.emit("less", [builder.constant(2.0**60), source]), far, result)
 
 
 @lowers("aten.hypot.default")

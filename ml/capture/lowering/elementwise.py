@@ -286,6 +286,8 @@ def rounded_division(builder: Builder, node: Application) -> Ref:
     left, right = operands(builder, node)
     mode = node.argument(2, "rounding_mode")
     if builder.dtype(left) == "f32":
+        if mode == "floor":
+            return _floor_quotient(builder, left, right)
         quotient = builder.emit("div", [left, right])
         return quotient if mode is None else rounded(builder, mode, quotient)
     quotient, rest = divide_integers(builder, left, right)
@@ -303,8 +305,23 @@ def rounded_division(builder: Builder, node: Application) -> Ref:
 def floor_divide(builder: Builder, node: Application) -> Ref:
     left, right = operands(builder, node)
     if builder.dtype(left) == "f32":
-        return rounded(builder, "floor", builder.emit("div", [left, right]))
+        return _floor_quotient(builder, left, right)
     return divide_integers(builder, left, right)[0]
+
+
+def _floor_quotient(builder: Builder, left: Ref, right: Ref) -> Ref:
+    """a // b of floats, from (a - fmod(a, b)) / b as in PyTorch. a / b may round up to an integer, as 1 / 0.1 does."""
+    rest, zero, one = _signed_remainder(builder, left, right), builder.constant(0.0), builder.constant(1.0)
+    near = builder.emit("div", [builder.emit("sub", [left, rest]), right])
+    same_side = builder.emit("equal", [builder.emit("less", [operand, zero]) for operand in (rest, right)])
+    near = choose(
+        builder, builder.emit("less", [same_side, truth(builder, rest)]), builder.emit("sub", [near, one]), near
+    )
+    low = rounded(builder, "floor", near)
+    is_nearer_above = builder.emit("less", [builder.constant(0.5), builder.emit("sub", [near, low])])
+    result = choose(builder, is_nearer_above, builder.emit("add", [low, one]), low)
+    has_remainder = builder.emit("less", [builder.emit("abs", [near]), builder.constant(2.0**24)])
+    return choose(builder, has_remainder, result, rounded(builder, "floor", builder.emit("div", [left, right])))
 
 
 @lowers("aten.remainder.Scalar", "aten.remainder.Tensor", "aten.fmod.Scalar", "aten.fmod.Tensor")
@@ -316,9 +333,7 @@ def remainder(builder: Builder, node: Application) -> Ref:
         rest = divide_integers(builder, left, right)[1]
         sides = left, right
     else:
-        sizes = [builder.emit("abs", [operand]) for operand in (left, right)]
-        rest = float_remainder(builder, *sizes)
-        rest = choose(builder, builder.emit("less", [left, zero]), builder.emit("neg", [rest]), rest)
+        rest = _signed_remainder(builder, left, right)
         sides = rest, right
     if (builder.dtype(left) == "i32") != (node.name.startswith("aten.fmod")):
         return rest
@@ -326,6 +341,12 @@ def remainder(builder: Builder, node: Application) -> Ref:
     opposite = builder.emit("mul", [opposite, negation(builder, builder.emit("equal", [rest, zero]))])
     other = builder.emit("sub" if builder.dtype(left) == "i32" else "add", [rest, right])
     return builder.emit("select", [opposite, other, rest])
+
+
+def _signed_remainder(builder: Builder, left: Ref, right: Ref) -> Ref:
+    """`fmod` of floats, which has the dividend's sign."""
+    rest = float_remainder(builder, *(builder.emit("abs", [operand]) for operand in (left, right)))
+    return choose(builder, builder.emit("less", [left, builder.constant(0.0)]), builder.emit("neg", [rest]), rest)
 
 
 def float_remainder(builder: Builder, left: Ref, right: Ref) -> Ref:

@@ -6,10 +6,12 @@ import math
 
 from solvent.ml.capture.graph.builder import Builder, Ref
 from solvent.ml.capture.lowering.base import Application, first, lowers, require, tensor
-from solvent.ml.capture.lowering.elementwise import choose, operands, rounded
+from solvent.ml.capture.lowering.elementwise import choose, operands, product, round_half_even, rounded
 from solvent.runtime.vm.opcodes import Opcode
 
 MAX_INTEGER_EXPONENT = 64
+SHORT_LOG10_OF_TWO = 1233 / 4096
+"""The first bits of log10(2). Its product with a float's exponent is exact."""
 
 
 @lowers("aten.pow.Tensor_Scalar")
@@ -39,9 +41,11 @@ def _integer_power(builder: Builder, base: Ref, exponent: int) -> Ref:
 
 @lowers("aten.pow.Scalar")
 def power_of_number(builder: Builder, node: Application) -> Ref:
-    """b^x as exp(x log b), log b being rounded to f32."""
+    """b^x as exp(x log b), log b being rounded to f32. Powers of 2 are those of `exp2`."""
     base, exponent = node.args
     require(base > 0, f"the base of a power must be positive, got {base}")
+    if base == 2:
+        return _two_to_the(builder, exponent)
     return builder.emit("exp", [builder.emit("mul", [exponent, builder.constant(math.log(base))])])
 
 
@@ -64,13 +68,43 @@ def power_of_tensors(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.exp2.default")
 def power_of_two(builder: Builder, node: Application) -> Ref:
-    return builder.emit("exp", [builder.emit("mul", [first(node), builder.constant(math.log(2))])])
+    return _two_to_the(builder, first(node))
+
+
+def _two_to_the(builder: Builder, exponent: Ref) -> Ref:
+    """2^x as 2^(x - 2 h) 2^h 2^h, with h the integer part of x / 2. It is exact for an integer x.
+
+    exp(h log 2) is so near 2^h that rounding it to 8 bits (Veltkamp's split) gives that power.
+    """
+    if builder.dtype(exponent) == "i32":
+        exponent = builder.emit("cast", [exponent], [0])
+    log_of_two = builder.constant(math.log(2))
+    half = rounded(builder, "trunc", _limited(builder, product(builder, exponent, builder.constant(0.5)), 100.0))
+    near = builder.emit("exp", [product(builder, half, log_of_two)])
+    scaled = product(builder, near, builder.constant(2.0**16 + 1))
+    exact = builder.emit("sub", [scaled, builder.emit("sub", [scaled, near])])
+    rest = builder.emit("sub", [exponent, builder.emit("add", [half, half])])
+    return product(builder, builder.emit("exp", [product(builder, rest, log_of_two)]), exact, exact)
+
+
+def _limited(builder: Builder, source: Ref, limit: float) -> Ref:
+    below = builder.emit("minimum", [source, builder.constant(limit)])
+    return builder.emit("maximum", [below, builder.constant(-limit)])
 
 
 @lowers("aten.log2.default", "aten.log10.default")
 def logarithm(builder: Builder, node: Application) -> Ref:
-    base = 2 if node.name == "aten.log2.default" else 10
-    return builder.emit("div", [builder.emit("log", [first(node)]), builder.constant(math.log(base))])
+    """n log(2) + log(x / 2^n), with 2^n the power nearest to x. It is exact at powers of the base."""
+    source, log_of_two = first(node), builder.constant(math.log(2))
+    estimate = builder.emit("div", [builder.emit("log", [source]), log_of_two])
+    exponent = round_half_even(builder, _limited(builder, estimate, 126.0))
+    rest = builder.emit("log", [builder.emit("div", [source, _two_to_the(builder, exponent)])])
+    if node.name == "aten.log2.default":
+        return builder.emit("add", [exponent, builder.emit("div", [rest, log_of_two])])
+    high = product(builder, exponent, builder.constant(SHORT_LOG10_OF_TWO))
+    low = product(builder, exponent, builder.constant(math.log10(2) - SHORT_LOG10_OF_TWO))
+    rest = builder.emit("div", [rest, builder.constant(math.log(10))])
+    return builder.emit("add", [high, builder.emit("add", [low, rest])])
 
 
 @lowers("aten.expm1.default")
@@ -99,7 +133,8 @@ def hyperbolic(builder: Builder, node: Application) -> Ref:
     else:
         minus_one = exp_minus_one(builder, builder.emit("abs", [source]))
         half = choose(builder, builder.emit("less", [source, builder.constant(0.0)]), -0.5, half)
-        exponentials = [minus_one, builder.emit("div", [minus_one, builder.emit("add", [minus_one, one])])]
+        finite = builder.emit("minimum", [minus_one, builder.constant(2.0**25)])  # the quotient is 1 from there on
+        exponentials = [minus_one, builder.emit("div", [finite, builder.emit("add", [finite, one])])]
     return builder.emit("mul", [builder.emit("add", exponentials), half])
 
 
