@@ -66,7 +66,7 @@ def test_a_released_verifier_passes_every_segment_of_a_transformer(
     file.write_text(TASK.format(steps=STEPS, scale=SCALES[values]))
     bundle = capture(file, tmp_path / "bundle")
     with running_node(tmp_path / "chain") as (_, client), ChildProcesses(tmp_path / "logs") as processes:
-        chain = DemoEnvironment(tmp_path, tmp_path, Printer(quiet=True), processes, client.url)
+        chain = DemoEnvironment(tmp_path, tmp_path, Printer(quiet=True), processes, url=client.url)
         release.start(processes, "verifier", *worker_arguments("verifier", client.url, tmp_path), "--speed", 0)
         chain.start_worker("solver", "solver", SOLVER, "--device", device, "--speed", "0")
         for suri, role in ((SOLVER, workers.SOLVER), (VERIFIER, workers.VERIFIER)):
