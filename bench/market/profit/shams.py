@@ -17,8 +17,10 @@ from solvent.runtime.codec import Record, replace
 from solvent.runtime.dispute.moves import Move, Phase, Select, SelectElement, SelectOperand
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallets import disputes, proofs, tasks, workers
+from solvent.runtime.pallets.disputes.models import ReleaseModel
 from solvent.runtime.pallets.proofs.storage import CALLED, DISPUTING, DRAWN, FAILED, HEARING, OPENED, WINDOW
 from solvent.runtime.pallets.proofs.witness import witness_seal
+from solvent.runtime.pallets.tasks.models import KEPT_MODELS
 from solvent.runtime.pallets.tasks.storage import ASSIGNED
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import check_program
@@ -89,6 +91,8 @@ def list_opportunities(world: World, names: Collection[str], rng: Random) -> Ite
     for task_id, board in proofs.AUDITS.items(state):
         if board.phase == WINDOW:
             yield from _list_challenges(state, names, task_id, board, rng)
+        elif tasks.awaits_model(state, task_id):
+            yield from _list_releases(state, members, task_id)
     for number, commitment in disputes.COMMITMENTS.items(state):
         if commitment.challenger in members:
             yield from _list_reveals(state, members[commitment.challenger], number, commitment)
@@ -115,6 +119,14 @@ def _list_duties(state: State, name: str, task_id: bytes, rng: Random) -> Iterat
         audit = board.audits[index]
         for call in _list_audit_calls(state, task_id, audit, rng):
             yield Opportunity(name, (*attempt, getattr(call, "segment", None)), call, audit.deadline)
+
+
+def _list_releases(state: State, members: Collection[bytes], task_id: bytes) -> Iterator[Opportunity]:
+    """A made-up model cannot be delivered, so its proof gets a verifier only if the submitter releases the model."""
+    task = tasks.require_task(state, task_id)
+    proof, kept = proofs.PROOFS.get(state, task_id), KEPT_MODELS.get(state, task_id)
+    if proof is not None and kept is not None and task.submitter == account(LEADER) and task.solver in members:
+        yield Opportunity(LEADER, (task_id, task.attempt), ReleaseModel(task_id, proof.checkpoints[-1]), kept.until)
 
 
 def _list_audit_calls(state: State, task_id: bytes, audit: proofs.Audit, rng: Random) -> Iterator[Record]:
