@@ -12,6 +12,7 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.wait import WebDriverWait
 
+from solvent.certificates.records import WITHOUT_CHAIN
 from solvent.text.terminal import printable
 from tests.web.folders import Inputs
 
@@ -19,6 +20,11 @@ PATIENCE_SECONDS = 600
 LISTS = ("warnings", "established", "assumed")
 OR_LINKED = " (unless a symbolic link is there, which a page cannot read)"
 """What only the page adds to a sentence about a missing file."""
+NO_GENESIS_APPLIES = {
+    "reason": "This folder was made without a chain, so no genesis hash applies to it.",
+    "advice": "Clear the genesis hash, and press Replay and verify.",
+}
+"""What the page says in place of `WITHOUT_CHAIN`, which names options that the page does not have."""
 READ_REPORT = """
 const all = (selector) => [...document.querySelectorAll(selector)];
 const quote = (node) => (node.nodeName === "CODE" ? "`" + node.textContent + "`" : node.textContent);
@@ -151,6 +157,8 @@ class Page:
             error = printable(document["error"])
             rows = [[standing, how.replace(error, "see above")] for standing, how in expected["claims"]]
             expected |= {"reason": error, "claims": rows if len(rows) > 1 else []}
+            if document["error"] == WITHOUT_CHAIN:
+                expected |= NO_GENESIS_APPLIES
         else:  # the headline may be the first doubt
             doubts = {*map(printable, document["unconfirmed"])}
             shown = sorted(doubt.replace(OR_LINKED, "") for doubt in report["unconfirmed"])

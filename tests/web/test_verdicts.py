@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from solvent.certificates.records import WITHOUT_CHAIN
+from tests.finetuning.claims.cases import KINDS
 from tests.solvent.certificates.chains import rewrite_digests
 from tests.web import folders
 from tests.web.folders import CASES, MALFORMATIONS, Inputs
@@ -29,7 +31,16 @@ def spoil(path: Path, malformation: str) -> None:
 
 def test_the_generated_folders_have_every_verdict_on_a_claim(generated: dict[int, Inputs]) -> None:
     assert len(generated) >= 50
-    assert {inputs.run_command()["verdict"] for inputs in generated.values()} == {"verified", "unconfirmed", "failed"}
+    documents = {seed: inputs.run_command() for seed, inputs in generated.items()}
+    assert {document["verdict"] for document in documents.values()} == {
+        "verified",
+        "unconfirmed",
+        "failed",
+        "unchecked",
+    }
+    # Only a local folder whose reader names a chain goes unchecked.
+    unchecked = {seed: document["error"] for seed, document in documents.items() if document["verdict"] == "unchecked"}
+    assert unchecked == {case.seed: WITHOUT_CHAIN for case in CASES if KINDS[case.kind].is_local and case.names_chain}
 
 
 @pytest.mark.parametrize("seed", [case.seed for case in CASES])

@@ -36,6 +36,7 @@ def assert_only_replays_are_refused(engine: RemoteEngine, settled, reason: str) 
     assert engine.ready["cannotReplay"]["reason"] == reason
     for replay, verdict in (("", "verified"), ("all", "unconfirmed")):
         request = {"folder": "model", "genesis": settled.genesis, "replay": replay, "base": "", "allow": []}
+        request["accept"] = list(settled.accept)
         assert engine.call("web.python.entry:verify", request, {"model": settled.folder})["verdict"] == verdict
 
 
