@@ -34,6 +34,7 @@ from solvent.runtime.pallets.disputes.deliveries import process_demands
 from solvent.runtime.pallets.disputes.storage import (
     DEMAND_DUES,
     DEMANDS,
+    ROUND_ENDS,
     SEALED,
     Demand,
     DemandDue,
@@ -51,6 +52,10 @@ FIRST_HOLDER = 10_000
 HOLDERS = LIVE_AVAILABILITY.maximum_holders - 1
 SEATS = 7
 """The most that two committees of five leave: two signed in the first, which was not enough."""
+VALIDATORS = tuple(
+    Member(account(FIRST_HOLDER + number), account(FIRST_HOLDER + HOLDERS - number), TOKEN)
+    for number in range(TESTNET.consensus.maximum_validators)
+)
 CHUNKS = LIVE_AVAILABILITY.maximum_bytes // CHUNK_BYTES
 CHUNK = b"c" * CHUNK_BYTES
 PATH = tuple(hash_tagged(b"bench:path", bytes([height])) for height in range(depth_of(CHUNKS)))
@@ -76,6 +81,7 @@ def availability(world: World) -> Iterator[Case]:
     yield from placements(world)
     yield from validators(world)
     yield model_release(world)
+    yield from polls(world)
 
 
 def holder(number: int) -> bytes:
@@ -120,20 +126,19 @@ def placements(world: World) -> Iterator[Case]:
 
 def validators(world: World) -> Iterator[Case]:
     """Yield the cases of a state that the most validators hold. The last one's session key signs."""
-    name, count = hash_tagged(b"bench:validators", b""), TESTNET.consensus.maximum_validators
-    members = tuple(Member(holder(number), holder(count + number), TOKEN) for number in range(count))
+    name = hash_tagged(b"bench:validators", b"")
+    world.write(lambda state: ask_validators(state, name))
+    signing = call(VALIDATORS[-1].key, blobs.SignReceipt(name))
+    yield Case("blobs.sign_receipt.validators", signing, unit="blobs.holder", units=len(VALIDATORS))
+    yield Case("blobs.report_missing", call(VALIDATORS[-1].key, blobs.ReportMissing(name)))
 
-    def prepare(state: State) -> None:
-        seats = tuple(blobs.Seat(member.account, False) for member in members)
-        deadline = FINALIZED + 9
-        blobs.PLACEMENTS.put(state, name, blobs.Placement(fat.SUBMITTER, "placing", 2, 0, deadline, seats, 0, 0, 0))
-        blobs.FALLBACKS.put(state, name, Fallback(members, tuple(member.account for member in members[:-1])))
-        system.CLOCK.put(state, FINALIZED)
 
-    world.write(prepare)
-    signing = call(members[-1].key, blobs.SignReceipt(name))
-    yield Case("blobs.sign_receipt.validators", signing, unit="blobs.holder", units=count)
-    yield Case("blobs.report_missing", call(members[-1].key, blobs.ReportMissing(name)))
+def ask_validators(state: State, name: bytes) -> None:
+    """Store a placement that the most validators are asked for. All but the last have reported it missing."""
+    seats = tuple(blobs.Seat(member.account, False) for member in VALIDATORS)
+    blobs.PLACEMENTS.put(state, name, blobs.Placement(fat.SUBMITTER, "placing", 2, 0, FINALIZED + 9, seats, 0, 0, 0))
+    blobs.FALLBACKS.put(state, name, Fallback(VALIDATORS, tuple(member.account for member in VALIDATORS[:-1])))
+    system.CLOCK.put(state, FINALIZED)
 
 
 def release(name: bytes) -> Action:
@@ -200,6 +205,26 @@ def demands(world: World) -> Iterator[Case]:
     placing = call(fat.SOLVER, disputes.PlaceSealed(task, segment, roots, roots, public_key(fat.SECRET)))
     yield Case("disputes.place_state.sealed", placing, unit="disputes.place_state.tensor", units=MANY)
     yield from rejection(world)
+
+
+def polls(world: World) -> Iterator[Case]:
+    """Yield the cases of checking a demanded state that the most validators have yet to decide on."""
+    task, segment = put_reporter(world, 165, FEW)
+    key, name = DemandKey(task, segment), bytes(32)
+
+    def poll(ctx: Context) -> None:
+        schedule_alone(ctx, DEMAND_DUES, DemandDue(key, name))
+        process_demands(ctx)
+        assert ROUND_ENDS.get(ctx.state, name) == FINALIZED + 9
+
+    world.write(lambda state: ask_validators(state, name))
+    world.write(lambda state: put_demand(state, key, attempt=1, answered=True, deadline=FINALIZED))
+    for case, count in (("system.stale.poll.wide", MAX_EXACT_INPUTS), ("system.stale.poll", 1)):
+        items = (blobs.Item(name, LIVE_AVAILABILITY.maximum_bytes // count),) * count
+        world.write(lambda state, items=items: blobs.ITEMS.put(state, name, items))  # type: ignore[misc]
+        yield Case(case, poll, unit="disputes.poll.blob", units=count)
+    world.write(lambda state: ROUND_ENDS.put(state, name, FINALIZED - 9))
+    yield Case("disputes.timeout.stalled", poll)
 
 
 def model_release(world: World) -> Case:

@@ -52,6 +52,7 @@ def witnesses(world: World) -> Iterator[Case]:
     key = jackpot.RoundKey(waiting, 1, fat.BOARD - 1)
     world.write(lambda state: jackpot.ROUNDS.put(state, key, bets(exposed)))
     yield Case("jackpot.look", due_board(waiting))
+    yield Case("jackpot.look.searching", due_board(fat.put_audited(world, 79, "searching", ("passed",) * VERIFIERS)))
     yield Case("jackpot.clear", due_board(put_bets(world, 102, "void", bets(exposed))), repeats=VERIFIERS)
     world.write(lambda state: give_held(state, treasury.POT, 10**6 * TOKEN, {}))
     winners = tuple(bettor(0, number) for number in range(MAXIMUM_COMMITMENTS))

@@ -117,6 +117,7 @@ def _await_placement(ctx: Context, due: DemandDue, demand: Demand) -> None:
     """
     stalled = _measure_stall(ctx.state, demand.placement)
     items = blobs.ITEMS.get(ctx.state, demand.placement) if stalled or ctx.clock >= demand.deadline else None
+    ctx.consume(CALLS["disputes.poll.blob"] * len(items or ()))
     committee_blocks = 0 if items is None else compute_committee_blocks(ctx.state, items)
     is_overdue = items is not None and ctx.clock >= demand.deadline + stalled + committee_blocks
     if stalled or is_overdue:
