@@ -19,6 +19,7 @@ from solvent.extrinsics import salt
 from solvent.extrinsics.sending import send_and_wait
 from solvent.following import wait_until_final
 from solvent.keys import ProxySeed
+from solvent.node.config import development_genesis
 from solvent.rpc.views.render import render_call
 from solvent.runtime.block import decode_extrinsic
 from solvent.runtime.crypto import derive_seed, public_key
@@ -99,16 +100,17 @@ def test_the_first_call_of_a_chain_has_a_salt_and_no_tip_and_is_shown_without_th
     assert (shown["pallet"], shown["call"], shown["tip"]) == ("balances", "transfer", "0")
 
 
-@pytest.mark.usefixtures("sealed_only")
 def test_on_runtime_7_a_node_tells_apart_senders_that_drew_the_same_tip(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(salt.Salt, "added_tip", 5)
-    with running_node(tmp_path, seal_seconds=3600.0) as (_, direct), Client(direct.url) as client:
+    genesis = development_genesis() | {"upgrades": {"7": 1, "8": 10**6}}  # or the chain upgrades itself
+    with running_node(tmp_path, genesis=genesis, seal_seconds=3600.0) as (_, direct), Client(direct.url) as client:
         before, rivals = funds(direct), []
         interrupt(monkeypatch, client, SUBMIT, lambda: rivals.append(direct.submit(ALICE, "balances", PAYMENT)))
         assert client.submit_and_wait(ALICE, "balances", PAYMENT).ok
         assert funds(direct) == before + 2 * PAYMENT.amount
+        assert client.read(system.RUNTIME_VERSION) == 7
         assert not is_salted(decode_extrinsic(rivals[0].raw).call)
 
 
