@@ -1,4 +1,4 @@
-"""Today's workers, whose kernels take shortcuts, and those of the last release pass each other's full audit."""
+"""Today's workers, whose kernels take shortcuts, and those of the last release audit every segment of each other."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def bundle(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.parametrize(("old_role", "new_role"), [(VERIFIER, SOLVER), (SOLVER, VERIFIER)])
-def test_a_transformer_passes_a_full_audit_across_releases(
+def test_a_transformer_passes_an_audit_of_every_segment_across_releases(
     release: Build, bundle: Path, old_role: str, new_role: str, tmp_path: Path
 ) -> None:
     with ChildProcesses(tmp_path / "logs") as processes:
@@ -56,7 +56,8 @@ def test_a_transformer_passes_a_full_audit_across_releases(
         new_worker = processes.children[new_role] = Child(new_role, command, processes.log_of(new_role))
         with Client(url) as client:
             wait_for(processes, lambda: are_workers_ready(client))
-            task_id = CURRENT.submit(bundle, url, "--assurance", "full", "--checkpoint-interval", 2, "--seed", 1)
+            # A sample of both segments, since a full audit needs workers that support runtime version 8.
+            task_id = CURRENT.submit(bundle, url, "--audits", 2, "--checkpoint-interval", 2, "--seed", 1)
 
             def find_verdict() -> proofs.Audit | None:
                 assert not client.read(tasks.TASKS, task_id).slashes
