@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import cast
+from unittest import mock
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
@@ -11,12 +12,14 @@ from solvent.client import Client
 from solvent.ml.submitter.engine.submission import build_call
 from solvent.ml.submitter.matching.detection_guarantee import Guarantee
 from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot
+from solvent.ml.submitter.pricing import task_runtime
 from solvent.ml.submitter.pricing.offer import offer_with_options
 from solvent.ml.submitter.request import Request
 from solvent.ml.training.bundle import Bundle, BundleRecord
 from solvent.runtime.codec import replace
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
+from solvent.runtime.releases.versions import newest_sealed
 
 
 def order_as_client(market: PalletMarket, name: str, terms: TaskTerms) -> tuple[Order, Guarantee]:
@@ -36,9 +39,10 @@ def order_as_client(market: PalletMarket, name: str, terms: TaskTerms) -> tuple[
         readers=tuple(to_ss58(account(reader)) for reader in terms.readers),
     )
     bundle = _build_bundle(market, asked.spec, plain)
-    offer = offer_with_options(
-        client, bundle, asked.spec, terms.options, request, take_worker_snapshot(client, account(name))
-    )
+    snapshot = take_worker_snapshot(client, account(name))
+    # Before a market's upgrade, this client stands in for that of the release before.
+    with mock.patch.object(task_runtime, "newest_sealed", return_value=min(newest_sealed(), market.rules.version)):
+        offer = offer_with_options(client, bundle, asked.spec, terms.options, request, snapshot)
 
     spec = offer.spec
     sized = terms._replace(audits=spec.audits, verifiers=spec.verifiers, price_limit=spec.price_limit, fee=0)
