@@ -11,14 +11,15 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
-from solvent.bench.kernels.gpu_dispute import SOLVER_FAULTS, require_audited_and_paid, submit_task
+from solvent.bench.kernels.gpu_dispute import SEGMENTS, SOLVER_FAULTS, require_audited_and_paid
+from solvent.cli.demo.default_scenario import make_terms, submit
 from solvent.cli.demo.environment import SOLVER, VERIFIER, DemoEnvironment
 from solvent.cli.output import Printer
 from solvent.cli.processes import ChildProcesses
 from solvent.ml.submitter.tasks.results import fetch_result
 from solvent.ml.submitter.tasks.snapshots import follow
 from solvent.ml.submitter.tasks.task_files import capture
-from solvent.runtime.pallets import workers
+from solvent.runtime.pallets import tasks, workers
 from tests.compat.builds import Build, worker_arguments
 from tests.gpu.stand_in import StandIn
 from tests.support.node import running_node
@@ -72,7 +73,9 @@ def test_a_released_verifier_passes_every_segment_of_a_transformer(
         for suri, role in ((SOLVER, workers.SOLVER), (VERIFIER, workers.VERIFIER)):
             chain.wait_for_worker(client, suri, role, processes.children[role])
         graph_launches = gpu.graph_launches
-        task_id = submit_task(client, bundle)
+        # A sample of all segments, since a full audit needs a verifier that supports runtime version 8.
+        terms = make_terms(bundle, audits=SEGMENTS, segments=SEGMENTS)
+        task_id, _, _ = submit(client, bundle, terms, tasks.Options(recompute=True))
         for snapshot in follow(client, task_id, timeout=600):
             assert snapshot.task.status != "disputed", processes.children["verifier"].tail()
         require_audited_and_paid(client, task_id)

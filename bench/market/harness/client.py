@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from typing import cast
-from unittest import mock
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.tasks import Order, TaskTerms
 from solvent.client import Client
+from solvent.ml.patching import assigning
 from solvent.ml.submitter.engine.submission import build_call
 from solvent.ml.submitter.matching.detection_guarantee import Guarantee
 from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot
@@ -41,7 +41,7 @@ def order_as_client(market: PalletMarket, name: str, terms: TaskTerms) -> tuple[
     bundle = _build_bundle(market, asked.spec, plain)
     snapshot = take_worker_snapshot(client, account(name))
     # Before a market's upgrade, this client stands in for that of the release before.
-    with mock.patch.object(task_runtime, "newest_sealed", return_value=min(newest_sealed(), market.rules.version)):
+    with assigning(task_runtime, newest_sealed=lambda: min(newest_sealed(), market.rules.version)):
         offer = offer_with_options(client, bundle, asked.spec, terms.options, request, snapshot)
 
     spec = offer.spec
