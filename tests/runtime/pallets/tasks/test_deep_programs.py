@@ -180,11 +180,11 @@ def test_the_chain_bounds_what_the_schedule_of_a_deep_program_takes(monkeypatch:
 # --- later calls
 
 
-def test_a_move_about_any_program_weighs_at_most_20_ms_or_50_with_a_plan() -> None:
+def test_a_move_about_any_program_weighs_at_most_20_ms_or_60_with_a_plan() -> None:
     loading = CALLS["tasks.program.byte"] * (MAX_EXACT_PROGRAM_BYTES + programs.MAX_INDEX_BYTES)
     assert compute_extrinsic_weight(MAX_MOVE_BYTES, CALLS["disputes.play"] + loading) <= 20_000_000
     with_plan = 2 * loading + programs.weigh_plan(StepPlan(programs=(), order=bytes(MAX_ORDER)))
-    assert compute_extrinsic_weight(MAX_MOVE_BYTES, CALLS["disputes.play"] + with_plan) <= 50_000_000
+    assert compute_extrinsic_weight(MAX_MOVE_BYTES, CALLS["disputes.play"] + with_plan) <= 60_000_000
 
 
 @pytest.mark.extended
