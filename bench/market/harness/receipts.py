@@ -8,6 +8,7 @@ from functools import cache
 from solvent.bench.market.harness.accounts import secret_key_of
 from solvent.bench.market.harness.connection import Connection
 from solvent.bench.market.harness.rules import VALIDATORS
+from solvent.node.networks import KNOWN_VALIDATORS
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import blobs
 
@@ -17,7 +18,7 @@ SIMULATED_VALIDATORS = 8
 @cache
 def _list_session_secrets() -> dict[bytes, bytes]:
     """Return the secrets of the presets' and the simulator's session keys, by public key."""
-    authors = ("//Alice", *VALIDATORS)
+    authors = (*KNOWN_VALIDATORS, *VALIDATORS)
     sessions = (f"{name}//session" for name in authors)
     simulated = (f"//Validator//{index}//session" for index in range(SIMULATED_VALIDATORS))
     return {public_key(secret): secret for secret in map(secret_key_of, (*authors, *sessions, *simulated))}
