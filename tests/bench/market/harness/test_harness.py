@@ -62,7 +62,7 @@ def test_the_default_task_pays_its_solver_a_thousand_tokens(version: int, preset
     assert sum(market.players[one].gas for one in VERIFIERS) == task.estimate.audit_gas
 
 
-@pytest.mark.thorough(except_cases=["7"])
+@pytest.mark.thorough(except_cases=[str(VERSIONS[0])])
 @pytest.mark.extended
 def test_tolerant_private_and_continued_tasks_settle(market: PalletMarket) -> None:
     base = market.submit(SUBMITTER, TaskTerms())
