@@ -545,6 +545,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
             clear_finishing(folder)
             client = CachingClient(Client(options["url"]))
             reach = take_url_policy(options)
+            notifications = Notifications(client, jobs.wake)
             session = Session(
                 client,
                 secret_key,
@@ -557,7 +558,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
                 limits,
                 reach=None if options["no_urls"] else reach,
                 wake_timer=wake_timer,
-                notifications=Notifications(client, jobs.wake),
+                notifications=notifications,
                 cluster=cluster,
                 machine_lock=machine_lock,
             )
@@ -574,7 +575,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
                 port = serve_metrics(session, role, options["metrics_port"], options["metrics_host"], monitor)
                 log.event("metrics_served", port=port)
             farewell = Farewell(worker, role, client)
-            with monitor.running(), closing(machine_lock):
+            with monitor.running(), closing(machine_lock), closing(notifications):
                 # Jobs may take longer to stop than a supervisor waits, so the worker leaves the draw first.
                 run(
                     worker,

@@ -109,6 +109,9 @@ class Notifications:
         self._hears_requests = False
         self._unwanted: tuple[int, frozenset[bytes]] = (-1, frozenset())
         """``_requests`` when the node last wanted none of these blobs."""
+        self._closed = threading.Event()
+        self._subscriptions: dict[str, Subscription] = {}
+        """The latest subscription of each method."""
         self._begin(self._follow, "state_subscribeChanges", watched_prefixes())
 
     def keep(self, roots: Iterable[bytes]) -> None:
@@ -128,18 +131,26 @@ class Notifications:
         self._unwanted = requests, frozenset(roots) - wanted
         return wanted
 
+    def close(self) -> None:
+        """End the subscriptions, and with them the threads, which would otherwise try to reconnect for ever."""
+        self._closed.set()
+        for subscription in list(self._subscriptions.values()):
+            subscription.close()
+
     def _begin(self, follow: Callable[[Subscription], None], method: str, *params: Any) -> None:
         threading.Thread(target=self._listen, args=(follow, method, *params), name=method, daemon=True).start()
 
     def _listen(self, follow: Callable[[Subscription], None], method: str, *params: Any) -> None:
         pause = RECONNECT_SECONDS
-        while True:
+        while not self._closed.is_set():
             try:
                 with due_at(NOW), self._client.subscribe(method, *params) as subscription:
                     pause = RECONNECT_SECONDS
-                    follow(subscription)
+                    self._subscriptions[method] = subscription
+                    if not self._closed.is_set():  # or `close` may have missed this one
+                        follow(subscription)
             except ClientError:
-                time.sleep(pause)
+                self._closed.wait(pause)
                 pause = min(2 * pause, LONGEST_PAUSE)
 
     def _follow(self, changes: Subscription) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import threading
+from contextlib import closing
 from pathlib import Path
 from queue import Queue
 
@@ -19,6 +21,7 @@ from solvent.runtime.pallets import system, tasks, workers
 from tests.scenarios.market import DirectChain, InlineJobs
 from tests.support.chain import secret_key_of
 from tests.support.node import running_node
+from tests.support.waiting import until
 
 
 class Clock(InlineJobs):
@@ -114,16 +117,16 @@ def test_a_worker_is_notified_of_requests_for_blobs_that_it_keeps(tmp_path: Path
     with running_node(tmp_path) as (_, client):
         for _ in range(3):  # the rules change with the first blocks, which is news, too
             client.submit_and_wait(secret_key_of("//Alice"), "system", system.Remark(b"a block"))
-        notifications = Notifications(client, lambda: rings.put(None))
-        notifications.keep([kept])
-        for _ in ("the first word of the market", "that requests are heard"):
+        with closing(Notifications(client, lambda: rings.put(None))) as notifications:
+            notifications.keep([kept])
+            for _ in ("the first word of the market", "that requests are heard"):
+                rings.get(timeout=10)
+            for root in (strange, kept):
+                with pytest.raises(BlobFailed):
+                    client.get_blob(root)
+                client.submit_and_wait(secret_key_of("//Alice"), "system", system.Remark(b"a block"))
             rings.get(timeout=10)
-        for root in (strange, kept):
-            with pytest.raises(BlobFailed):
-                client.get_blob(root)
-            client.submit_and_wait(secret_key_of("//Alice"), "system", system.Remark(b"a block"))
-        rings.get(timeout=10)
-        assert rings.empty(), "others' blobs are none of its business"
+            assert rings.empty(), "others' blobs are none of its business"
 
 
 @pytest.mark.extended
@@ -135,17 +138,29 @@ def test_the_node_is_asked_for_wanted_blobs_only_after_it_has_reported_a_request
     with running_node(tmp_path) as (_, client):
         wanted = client.wanted_blobs
         monkeypatch.setattr(client, "wanted_blobs", lambda roots: asked.append(roots) or wanted(roots))
-        notifications = Notifications(client, lambda: rings.put(None))
-        notifications.keep([kept])
-        while not notifications._hears_requests:
-            rings.get(timeout=10)
-        assert [notifications.find_wanted([kept]) for _ in range(3)] == [set()] * 3
-        assert len(asked) == 1
-        with pytest.raises(BlobFailed):
-            client.get_blob(kept)
-        client.submit_and_wait(secret_key_of("//Alice"), "system", system.Remark(b"a block"))
-        while not notifications.find_wanted([kept]):
-            rings.get(timeout=10)
+        with closing(Notifications(client, lambda: rings.put(None))) as notifications:
+            notifications.keep([kept])
+            while not notifications._hears_requests:
+                rings.get(timeout=10)
+            assert [notifications.find_wanted([kept]) for _ in range(3)] == [set()] * 3
+            assert len(asked) == 1
+            with pytest.raises(BlobFailed):
+                client.get_blob(kept)
+            client.submit_and_wait(secret_key_of("//Alice"), "system", system.Remark(b"a block"))
+            while not notifications.find_wanted([kept]):
+                rings.get(timeout=10)
+
+
+@pytest.mark.extended
+def test_closed_notifications_leave_no_thread_that_reconnects(tmp_path: Path) -> None:
+    with running_node(tmp_path) as (_, client):
+        earlier = set(threading.enumerate())
+        with closing(Notifications(client, lambda: None)) as notifications:
+            notifications.keep([])
+            until(lambda: notifications.is_live and notifications._hears_requests)
+            listeners = [thread for thread in set(threading.enumerate()) - earlier if "_subscribe" in thread.name]
+        assert len(listeners) == 2
+        until(lambda: not any(thread.is_alive() for thread in listeners))
 
 
 def test_constantly_changing_state_wakes_no_worker() -> None:
