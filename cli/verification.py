@@ -126,6 +126,7 @@ def _describe_doubts(verified: Verified) -> Iterator[str]:
     named = (doubt.summary or f"{DOUBTED.get(doubt.subject, 'a score')} is in doubt" for doubt in doubts)
     causes = ", and ".join(dict.fromkeys(named)) or "a claim is in doubt"
     if not findings.is_anchored and findings.unreplayed:
+        yield from dict.fromkeys(doubt.summary for doubt in doubts if doubt.summary)
         yield "without a chain that you trust, only a complete replay can verify it"
     elif summaries:
         if doubts or findings.unreplayed:

@@ -44,6 +44,10 @@ OTHER_BATCH = (
     "The script or its data may have changed. Or that comes from another CPU, from a missing seed, or from a loop that "
     "resumed from a checkpoint without the state of its random generators"
 )
+OTHER_SCALAR = (
+    "in update {update:,}, the script has another learning rate or other setting. A value that is computed from those, "
+    "with any bias correction, is {own:.7g}, not {published} (the step scalar `{name}`)"
+)
 LATER = "That may come from an evaluation or a restart of the publisher's, which your run has left out"
 GOES_ON = "The folder ends after update {:,}. The script goes on, since it may return to those weights."
 
@@ -225,7 +229,7 @@ class ReaderRun(LiveRun):
             distance = measure_distance(name, own, np.array([published.get(name, np.nan)], np.float32))
             if distance > Distance.ROUNDING:
                 theirs = f"{published[name]:.7g}" if name in published else "none"
-                cause = f"the script's {name} in update {self.updates + 1:,} is {number:.7g}, not {theirs}"
+                cause = OTHER_SCALAR.format(update=self.updates + 1, name=name, own=number, published=theirs)
                 is_far = self.samples_tokens and distance is Distance.FAR
                 self._differ(Mismatch(f"{cause}. {LATER}") if is_far and self.updates else Mismatch(cause, is_far))
                 return scalars

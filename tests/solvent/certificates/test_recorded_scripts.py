@@ -151,7 +151,6 @@ def test_a_recorded_script_confirms_its_folder_and_writes_nothing() -> None:
         ("# BEFORE", "BATCH = 5", "Cannot confirm the training"),
         ("# BEFORE", "torch.manual_seed(2)", "seed does not follow"),
         ("torch.manual_seed(1)", "", "PyTorch needs a seed"),
-        ("lr=0.01", "lr=0.02", "in update 1 is"),
         ("nn.Tanh()", "nn.ReLU()", "Cannot confirm the"),
         ("range(2)", "range(1)", "after 2 batches, and the folder has those after 4"),
         ("range(2)", "range(3)", "ends with the weights of update 6"),
@@ -161,6 +160,17 @@ def test_a_recorded_script_confirms_its_folder_and_writes_nothing() -> None:
 def test_another_loop_is_not_confirmed_and_accuses_nobody(old: str, new: str, cause: str) -> None:
     run(PLAIN)
     assert cause in explain(PLAIN.replace(old, new))
+
+
+@pytest.mark.thorough
+def test_another_learning_rate_leads_the_verdict_and_adams_step_size_is_not_called_one() -> None:
+    run(PLAIN)
+    document = check(PLAIN.replace("lr=0.01", "lr=0.02"))
+    assert (document["verdict"], list_standings(document)["training"]) == ("unconfirmed", "publisher")
+    assert document["scope"].startswith("your file does not confirm its training; without a chain")
+    reasons = " ".join(document["unconfirmed"])
+    assert "in update 1, the script has another learning rate" in reasons
+    assert "computed from those, with any bias correction, is 0.2, not 0.1" in reasons
 
 
 @pytest.mark.thorough
