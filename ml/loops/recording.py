@@ -23,6 +23,7 @@ from solvent.ml.loops.patches import Original, Watch, watching
 from solvent.ml.loops.tape import Tape
 from solvent.ml.loops.updates import Updates
 from solvent.ml.loops.views import as_array
+from solvent.ml.training.saved_models.suggestion import describe_written_model
 from solvent.ml.turns import taking_turn
 from solvent.runtime.errors import SolventError
 from solvent.text.terminal import print_line
@@ -270,7 +271,11 @@ class Recording:
             elif not self._is_stepping:
                 self.training.save()  # a later block may continue
             self._last = last
-            self.training.finish(last, self.training.setup.certify)
+            folder = self.training.setup.certify
+            is_written = self.training.finish(last, folder) is not None  # a reader's run writes nothing
+        if is_written and folder is not None:
+            with taking_turn():
+                print_line(describe_written_model(folder))
         if self._averaging is not None:
             print_line(AVERAGES.format(self._averaging))
 

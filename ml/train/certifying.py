@@ -11,7 +11,7 @@ from solvent.ml.errors import NoResult
 from solvent.ml.train.unsaved_changes import describe_unsaved_changes
 from solvent.ml.training.saved_models.folder_update import EarlierResult
 from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
-from solvent.ml.training.saved_models.suggestion import describe_verification
+from solvent.ml.training.saved_models.suggestion import describe_written_model
 from solvent.runtime.errors import SolventError
 from solvent.text.terminal import print_line
 
@@ -58,4 +58,4 @@ def announce_folder(path: Path) -> None:
     """Say that a certified folder is written, and how to verify it."""
     if explanation := explain_unfixed_files(path):
         print_line(explanation)
-    print_line(f"Wrote the model and its certificate. {describe_verification(path)}")
+    print_line(describe_written_model(path))

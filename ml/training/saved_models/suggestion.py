@@ -22,6 +22,11 @@ from solvent.ml.training.tensor_files import map_file
 from solvent.runtime.pallets.tasks import EXACT
 
 
+def describe_written_model(folder: Path) -> str:
+    """Say that a certified folder is written, and how to verify it. Raises as `suggest_verification`."""
+    return f"Wrote the model and its certificate. {describe_verification(folder)}"
+
+
 def describe_verification(folder: Path) -> str:
     """Say how anybody can verify a folder, or why nobody can. Raises as `suggest_verification`."""
     return explain_doubt(folder) or f"Anybody can check them: {suggest_verification(folder)}"

@@ -48,9 +48,21 @@ def assert_same_weights(one: str, other: str) -> None:
 
 
 @pytest.mark.extended
-def test_the_first_example_replays() -> None:
+def test_the_first_example_replays(capsys: pytest.CaptureFixture[str]) -> None:
     run_script(SCRIPT)
+    printed = " ".join(capsys.readouterr().out.replace(f"{Path.cwd()}/", "").split())
+    assert printed.endswith(f"Wrote the model and its certificate. Anybody can check them: {REPLAY.strip()}")
     assert "Verified model" in run_commands(REPLAY)
+
+
+@pytest.mark.extended
+@pytest.mark.thorough
+def test_without_data_the_printed_command_confirms_the_folder(capsys: pytest.CaptureFixture[str]) -> None:
+    run_script(SCRIPT.replace(", include_data=True", ""))
+    command = " ".join(capsys.readouterr().out.split()).partition("Anybody can check them: ")[2]
+    verified = run_commands(command.replace("SCRIPT", "train.py"))
+    assert "Verified" in verified
+    assert "Wrote the model" not in verified
 
 
 @pytest.mark.extended
