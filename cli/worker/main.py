@@ -337,8 +337,9 @@ def _strategy_options(role: str) -> Callable[[Any], Any]:
 def solver(states_url: str, corrupt_step: int | None, corrupt_value: int | None, **options: Any) -> None:
     """Run a solver: accept tasks, train them, post proofs and defend them.
 
-    The solver must accept and prove each task it is drawn for in time, or part of its bond is slashed. It can be
-    replaced and fined within minutes if it goes offline while it trains. Checkpoints stay in --work-dir until the task
+    The solver must accept and prove each task it is drawn for in time, or part of its bond is slashed. If it goes
+    offline while it trains, it can be replaced and fined: after a day or more, or as little as ten minutes if it has
+    hardly begun. On runtime version 7, minutes can always be enough. Checkpoints stay in --work-dir until the task
     ends, because any segment can be disputed until then.
     """
     from solvent.ml.adversaries.cheats import solver_strategy
