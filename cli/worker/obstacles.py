@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from solvent.cli.output import say, show_amount
+from solvent.cli.worker_folders import locking
 from solvent.client import Client, RpcFailed
 from solvent.ml.workers.outage.finishing import is_finishing
 from solvent.ml.workers.telemetry.fines import read_fines
@@ -29,7 +30,7 @@ def read_processes(work_dir: Path, account: bytes) -> list[dict[str, Any]]:
     return [
         {
             "role": role,
-            "running": status["running"] and abs(time.time() - status["time"]) < 3 * WRITE_SECONDS,
+            "running": _is_running(folders[role], status),
             "finishing": is_finishing(folders[role]),
             "time": status["time"],
             "node": status["node"],
@@ -40,6 +41,17 @@ def read_processes(work_dir: Path, account: bytes) -> list[dict[str, Any]]:
         for role, status in statuses
         if status is not None
     ]
+
+
+def _is_running(folder: Path, status: dict[str, Any]) -> bool:
+    """Return whether a worker keeps its status file up to date, and still has its lock. A killed one has lost that."""
+    if not status["running"] or abs(time.time() - status["time"]) >= 3 * WRITE_SECONDS:
+        return False
+    try:
+        with locking(folder) as is_stopped:
+            return not is_stopped
+    except OSError:  # the lock cannot be asked
+        return True
 
 
 def list_fines(client: Client, account: bytes, processes: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:

@@ -12,6 +12,7 @@ from solvent.amounts import show_amount
 from solvent.client import PAGE, Client
 from solvent.ml.workers.outage.obligations import WHISTLEBLOWER, Obligation, list_obligations
 from solvent.runtime.pallets import system, timestamp, workers
+from solvent.runtime.pallets.workers import presence
 from solvent.runtime.state import State
 from solvent.text.times import show_duration
 
@@ -136,13 +137,20 @@ def build_outlook(state: State, account: bytes, now: float, roles: Collection[st
     records = (workers.WORKERS.get(state, (account, role)) for role in workers.ROLES if role in roles)
     return Outlook(
         obligations=tuple(obligation for obligation in list_obligations(state, account) if obligation.role in roles),
-        open_asks=tuple(record.role for record in records if record and record.bond and record.capacity),
+        open_asks=tuple(record.role for record in records if record and _can_be_drawn(state, record)),
         block=system.NUMBER.get(state),
         clock=system.CLOCK.get(state),
         block_time=timestamp.NOW.get(state) / 1000,
         slot_seconds=None if block.instant_finality else block.slot_milliseconds / 1000,
         now=now,
     )
+
+
+def _can_be_drawn(state: State, worker: workers.Worker) -> bool:
+    if not worker.bond or not worker.capacity:
+        return False
+    skips_absent = system.RUNTIME_VERSION.get(state) >= presence.ABSENCE_SINCE
+    return not (skips_absent and presence.is_overdue(state, worker.account, worker.role))
 
 
 def fetch_outlook(client: Client, account: bytes, roles: Collection[str] = ROLES) -> Outlook:

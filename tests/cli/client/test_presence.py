@@ -15,6 +15,7 @@ from solvent.cli.worker import status as worker_status
 from solvent.cli.worker.obstacles import read_processes
 from solvent.ml.workers.outage.finishing import ask_to_finish
 from solvent.ml.workers.outage.switching_off import build_outlook
+from solvent.ml.workers.service.session import claim_folder
 from solvent.ml.workers.telemetry.status_file import STATUS_FILE
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import workers
@@ -85,10 +86,12 @@ def test_a_workers_status_tells_a_dead_process_from_one_that_is_finishing(
     assert "Start it, and stop it while it reaches a node" in dead
     ask_to_finish(folder)
     market.submit(solver, workers.SetAsk(workers.SOLVER, PRICE, 0))
-    finishing = read_status(written=time.time())
+    with claim_folder(folder):
+        finishing = read_status(written=time.time())
     assert "It gets no work: it was told to finish" in finishing
     assert "Working on task" in finishing
     assert "run `solvent worker finish`" not in finishing
+    assert "The solver is not running" in read_status(written=time.time()), "it has just been killed"
 
 
 def test_a_workers_status_says_that_it_is_absent_until_it_returns(
@@ -105,11 +108,14 @@ def test_a_workers_status_says_that_it_is_absent_until_it_returns(
     silent = read_status()
     assert "It is absent (last seen: block " in silent
     assert "Working on" not in silent
+    assert "It gets no work" in silent
+    assert "can be drawn" not in " ".join(silent.split())
     market.online.append(solver)
     market.run(2)
     returned = read_status()
     assert "absent" not in returned
     assert "Working on" in returned
+    assert "ask is open" in returned
     market.switch_off(solver)
     assert market.run(LEASE_BLOCKS + 10, lambda: market.has_lapsed(solver))
     assert "It is absent" in read_status()
