@@ -49,6 +49,7 @@ from solvent.runtime.pallets.tasks.storage import (
     PROVED,
     TRAINING,
 )
+from solvent.text.times import show_duration
 
 AUDIT_STAGES = {"opened": "replaying", "sealed": "committed", "called": "revealing", "confirmed": "refuted the proof"}
 """Plain words for the statuses of audits that need them."""
@@ -108,10 +109,7 @@ class Snapshot:
     @property
     def time_left(self) -> str:
         """The `seconds_left`, as text to append to `stage`."""
-        if self.seconds_left is None:
-            return ""
-        minutes, seconds = divmod(self.seconds_left, 60)
-        return f", up to {minutes}:{seconds:02} left"
+        return "" if self.seconds_left is None else f", up to {show_duration(self.seconds_left)} left"
 
     @property
     def over(self) -> bool:

@@ -353,7 +353,7 @@ def test_submit_returns_a_run_that_opens_by_its_name(compiled: Compile, tmp_path
         first.result()
     events = list(events)
     assert [type(event) for event in events if not isinstance(event, TaskProgress)] == [RoundFinished, RunFinished]
-    assert any(re.search(r"challenge window .*, up to \d+:\d\d left", str(event)) for event in events)
+    assert any(re.search(r"challenge window .*, up to [\d.]+ (second|minute)s? left", str(event)) for event in events)
     first.result().save(tmp_path / "model.safetensors")
     assert (find_task("digits", client), len(client.items(tasks.TASKS))) == (first.result().name, 1)
     assert solvent.submit(bundle.folder, budget=50, **where).name == "digits-2"
