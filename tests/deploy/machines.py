@@ -68,10 +68,11 @@ class Machine:
             self.run("docker compose --profile '*' down --volumes --remove-orphans --timeout 2")
 
     def assert_workers_leave_the_draw(self, *workers: str) -> None:
-        """Stop the project, and check that these workers paused their asks and that no container was killed."""
+        """Stop the project, and check that these idle workers paused their asks and that no container was killed."""
         self.run("docker compose stop")
         for worker in workers:
-            assert re.search(r" paused .*\n.* stopped\n$", self.run(f"docker compose logs --tail 2 {worker}"))
+            last_lines = self.run(f"docker compose logs --tail 3 {worker}")
+            assert re.search(r" paused .*\n.* It is safe to switch off .*\n.* stopped\n$", last_lines)
         codes = self.run("docker compose ps --all --format '{{.ExitCode}}'")
         assert set(codes.split()) == {"0"}
 
