@@ -16,6 +16,7 @@ from tests.support.sealed import ALL_COMMITS, unpack_release
 
 GUIDE = "guides/upgrading.md"
 SUBMIT = "docker compose run --rm cli task submit examples/mnist.py --from //Submitter --seed 1 --yes"
+WORKERS = ("solver", "verifier", "whistleblower")
 CHEATER = "$COMPOSE_PROJECT_NAME-cheater"
 """The container of a solver that gets one multiplication wrong."""
 
@@ -122,8 +123,12 @@ def test_volumes_of_a_release_come_up_whole_and_can_be_upgraded(
     resume, upgrade = commands_under("A Compose network", GUIDE).splitlines()
     machine.run(resume)
     assert machine.call("rpc", "chain_getSpec")["upgrades"] == {str(version): 1}
-    for service in (*NODES, "solver", "verifier", "whistleblower"):
-        assert machine.run(f"docker compose logs {service}").count(f"runtime version {version} is outdated") == 1
+    for node in NODES:
+        assert machine.run(f"docker compose logs {node}").count(f"runtime version {version} is outdated") == 1
+    refusal = f"the network runs runtime version {version}, and this release's workers need"
+    for worker in WORKERS:
+        wait(lambda: refusal in machine.run(f"docker compose logs {worker}"), f"the {worker}'s refusal", 120)  # noqa: B023
+        assert machine.run(f"docker compose logs {worker}").count(refusal) == 1
 
     machine.run(upgrade)
     activation = machine.call("rpc", "chain_getSpec")["upgrades"][str(newest_sealed())]
