@@ -21,7 +21,7 @@ from typing import Any
 from solvent.connection.blob_reupload import Uploads
 from solvent.connection.blobs import get_blob, put_blob, save_blob
 from solvent.connection.heads import Heads
-from solvent.connection.inclusion import Blocks
+from solvent.connection.inclusion import Blocks, is_unknown_block
 from solvent.connection.transport import RATE_PATIENCE, Transport
 from solvent.errors import (
     BadAddress,
@@ -83,6 +83,8 @@ __all__ = [
 ]
 
 PAGE = 500
+MAX_LOST_FORKS = 3
+"""How often `Client.items` begins again because the node has dropped the block that it was reading."""
 MAX_ROOTS_PER_CALL = 1000
 MAX_BLOB_BYTES = 16 * 1024**3
 
@@ -268,7 +270,29 @@ class Client:
         :param at: The hash of the block whose state to read. Default: the best block when the iteration starts.
         :returns: An iterator over pairs of a decoded key and its value.
         """
-        pinned = hex_of_bytes(at) if at else self.call("chain_getBlockHash")
+        if at:
+            yield from self._iterate_items(descriptor, hex_of_bytes(at))
+        else:
+            yield from self._list_latest_items(descriptor)
+
+    def _choose_latest_block(self) -> str:
+        """Return the hash of the block that a read uses by default."""
+        block: str = self.call("chain_getBlockHash")
+        return block
+
+    def _list_latest_items(self, descriptor: Map[Any, Any]) -> list[tuple[Any, Any]]:
+        """Return a map at one recent block. A node drops that block at once if another fork is finalized."""
+        pinned = self._choose_latest_block()
+        for _ in range(MAX_LOST_FORKS):
+            try:
+                return list(self._iterate_items(descriptor, pinned))
+            except RpcFailed as error:
+                if not is_unknown_block(error):
+                    raise
+            pinned = self.call("chain_getBlockHash")
+        return list(self._iterate_items(descriptor, pinned))
+
+    def _iterate_items(self, descriptor: Map[Any, Any], pinned: str) -> Iterator[tuple[Any, Any]]:
         start: str | None = None
         while True:
             keys = self.call("state_getKeysPaged", hex_of_bytes(descriptor.prefix), PAGE, start, pinned)

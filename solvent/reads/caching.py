@@ -20,7 +20,7 @@ from solvent.errors import ClientError, RpcFailed, SubmissionRefused
 from solvent.extrinsics.arguments import NO_KEY, storage_key
 from solvent.extrinsics.outbox import Outbox, Sent
 from solvent.extrinsics.signer import ERA_BLOCKS, Signer, Submitted
-from solvent.outcomes import Outcome, decode_entry
+from solvent.outcomes import Outcome, decode_entry, hex_of_bytes
 from solvent.runtime.block import Header, extrinsic_hash, header_hash, sign_extrinsic
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import public_key
@@ -156,9 +156,8 @@ class CachingClient(Client):
         is_best = header_hash(self._best()) in (latest.head, latest.snapshot.block)
         return is_best and latest.disruptions == self._transport.disruptions
 
-    def items(self, descriptor: Map[Any, Any], at: bytes | None = None) -> Iterator[tuple[Any, Any]]:
-        """Iterate over a storage map as `Client.items` does, by default at the block that `read` uses."""
-        return super().items(descriptor, at or self._current(()).block)
+    def _choose_latest_block(self) -> str:
+        return hex_of_bytes(self._current(()).block)
 
     def wanted_blobs(self, roots: Collection[bytes]) -> set[bytes]:
         """Return requested blobs as `Client.wanted_blobs` does. Each node is asked only once about no roots."""

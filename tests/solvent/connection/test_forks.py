@@ -7,6 +7,9 @@ from typing import Any
 import pytest
 
 from solvent.client import Client, ExtrinsicExpired, Submitted
+from solvent.connection.inclusion import UNKNOWN_BLOCK
+from solvent.errors import RpcFailed
+from solvent.extrinsics.arguments import storage_key
 from solvent.runtime.block import Extrinsic, Header, decode_extrinsic, header_hash
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed
@@ -122,3 +125,49 @@ def test_a_call_may_be_bound_to_the_block_that_it_answers(client: Client) -> Non
 def test_where_finality_stopped_long_ago_the_best_block_counts(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("solvent.extrinsics.signer.ERA_BLOCKS", 2)
     assert client.submit(ALICE, "system", system.Remark(b"here")).anchor == header_hash(OLD[2])
+
+
+class PruningNode:
+    """Has two accounts' nonces, and drops its best block once it has served the first, so many times."""
+
+    def __init__(self, losses: int) -> None:
+        self.losses = losses
+        self.keys = sorted("0x" + storage_key(system.NONCES, bytes([mark]) * 32).hex() for mark in (1, 2))
+
+    @property
+    def best(self) -> bytes:
+        return bytes([self.losses]) * 32
+
+    def call(self, method: str, *params: Any) -> Any:
+        if method == "chain_getBlockHash":
+            return "0x" + self.best.hex()
+        if params[-1] != "0x" + self.best.hex():
+            raise RpcFailed(UNKNOWN_BLOCK, f"block {params[-1]} is unknown to this node")
+        if method == "state_getKeysPaged":
+            return [key for key in self.keys if key > (params[2] or "")][: params[1]]
+        changes = [[key, "0x" + encode(self.losses).hex()] for key in params[0]]
+        self.losses = max(self.losses - 1, 0)
+        return [{"changes": changes}]
+
+
+def connect_to(node: PruningNode, monkeypatch: pytest.MonkeyPatch) -> Client:
+    monkeypatch.setattr("solvent.client.PAGE", 1)
+    client = Client()
+    monkeypatch.setattr(client, "_transport", node)
+    return client
+
+
+def test_a_map_is_read_again_from_its_start_if_the_best_block_loses_to_a_fork(monkeypatch: pytest.MonkeyPatch) -> None:
+    client = connect_to(PruningNode(losses=2), monkeypatch)
+    assert sorted(client.items(system.NONCES)) == [(bytes([1]) * 32, 0), (bytes([2]) * 32, 0)]
+
+
+def test_a_map_is_not_read_at_another_block_than_the_caller_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    node = PruningNode(losses=1)
+    with pytest.raises(RpcFailed, match="unknown to this node"):
+        list(connect_to(node, monkeypatch).items(system.NONCES, node.best))
+
+
+def test_a_node_that_drops_every_block_does_not_hold_a_reader_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(RpcFailed, match="unknown to this node"):
+        list(connect_to(PruningNode(losses=100), monkeypatch).items(system.NONCES))
