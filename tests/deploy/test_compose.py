@@ -103,11 +103,11 @@ def test_a_joiner_on_the_same_machine_syncs_and_no_query_touches_a_node(machine:
 def test_volumes_of_a_release_come_up_whole_and_can_be_upgraded(
     machine: Machine, tmp_path: Path, release: str, version: int
 ) -> None:
-    # The release's sources and Compose file, with today's Dockerfile so that the images share their layers.
+    # The release's sources and Compose file, with today's Dockerfile and constraints so that images share layers.
     machine.run(f"""
         mkdir {tmp_path}/old
         git archive {ALL_COMMITS[release]} | tar -x -C {tmp_path}/old
-        cp Dockerfile {tmp_path}/old
+        cp -p Dockerfile constraints.txt {tmp_path}/old
         cd {tmp_path}/old
         sed -i -E 's/image: solvent-(node|worker)$/&:{release}/' docker-compose.yml
         sed -i "s/10.30.33/$SOLVENT_SUBNET/g; s/:9944:9944/:$SOLVENT_RPC_PORT:9944/" docker-compose.yml
