@@ -209,7 +209,8 @@ def test_the_last_release_is_updated_node_by_node_and_upgraded_by_a_vote_during_
     machine.run(f"cp -p Dockerfile constraints.txt {release}; cd {release}; docker compose up --build --wait")
     assert machine.call("rpc", "system_version") == previous
 
-    # The pauses stand for a long training and a long dispute: they outlast the update and the vote on any machine.
+    # The pauses stand for a long training and a long dispute. The cheater's clock gives the update and the vote
+    # 600 blocks, or 20 minutes, so this needs a machine that does little else.
     interrupt_training_and_dispute(machine, release)
     update_service_by_service(machine)
     assert machine.call("rpc", "system_rules")["version"] == newest_sealed() - 1
