@@ -135,15 +135,16 @@ def test_a_cheats_accomplice_shares_with_the_whistleblower_that_found_the_same(s
     )
     solver_stake = outcome.slashes[ADVERSARIES[SOLVER]]
     verifier_stake = outcome.slashes[ADVERSARIES[VERIFIER]]
-    # Both whistleblowers refute the proof and the verifier's pass, and each of two winners gets a quarter of a stake.
-    share = solver_stake // 4 + verifier_stake // 4
+    # Both whistleblowers refute the proof, and each of two winners gets a quarter of the solver's stake. The verifier
+    # has no replay to defend its pass with, so it loses its stake by silence, which rewards nobody.
+    share = solver_stake // 4
     assert outcome.rewards == {ADVERSARIES[WHISTLEBLOWER]: share, "Whistleblower": share}
     # The accomplice may be drawn again, and then earns the fee for auditing the honest solver in place of the others.
     honest_verifiers = HONEST_NAMES[VERIFIER]
     later_fee = 0
     if all(outcome.gains[name] <= 0 for name in honest_verifiers):
         later_fee = max(scenarios.stage(outcome.case).honest[name] for name in honest_verifiers)
-    assert outcome.loss + later_fee > 3 * (solver_stake + verifier_stake) // 4
+    assert outcome.loss + later_fee > solver_stake + verifier_stake - share
 
 
 @pytest.mark.extended
