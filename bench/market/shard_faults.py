@@ -110,9 +110,16 @@ class Play:
                 self._start_honest_solvers()
             return
         if number:
+            # A solver that leaves before its model is stored loses its proof, and Mallory would get that task instead.
+            while self._is_model_awaited():
+                self.market.turn()
             for name in HONEST:
                 self.market.leave(name)
         self.market.enter(MALLORY, self.fault.strategy, 1)
+
+    def _is_model_awaited(self) -> bool:
+        state = self.market.state
+        return any(tasks.awaits_model(state, task_id) for task_id in tasks.TASKS.keys(state))
 
     def _start_honest_solvers(self) -> None:
         for name in HONEST:
