@@ -89,8 +89,10 @@ class Crowd(CountedChain):
         self.author(*[(suri, workers.Register("verifier", BOND, 400_000, 8)) for suri in VERIFIERS])
         self.author(*[(suri, workers.Declare("solver", system.RULES_VERSION)) for suri in SOLVERS])
         self.author(*[(suri, workers.Declare("verifier", system.RULES_VERSION)) for suri in VERIFIERS])
-        for role, names in (("solver", SOLVERS), ("verifier", VERIFIERS)):  # or nobody is drawn for private tasks
+        for role, names in (("solver", SOLVERS), ("verifier", VERIFIERS)):
+            # Or nobody is drawn for private tasks, or for tolerant ones.
             self.author(*[(suri, workers.SetTerms(role, ANY_STAKE, True)) for suri in names])
+            self.author(*[(suri, workers.TakeTolerant(role, True)) for suri in names])
         self.author(*[(suri, blobs.RegisterHolder(10_000 * TOKEN)) for suri in HOLDERS])
 
     def finish_block(self, ctx: Context, author: str = "//Alice") -> Any:

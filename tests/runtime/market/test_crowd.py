@@ -4,6 +4,7 @@ that somebody looks at settles, and in the end everything is over."""
 from __future__ import annotations
 
 import functools
+from collections.abc import Iterator
 
 import pytest
 
@@ -19,12 +20,14 @@ from solvent.runtime.pallets import (
     tasks,
     workers,
 )
+from solvent.runtime.pallets.workers.consent import ANY_STAKE
 from solvent.runtime.parameters import PARTS
 from tests.runtime.market import referee
 from tests.runtime.market.actors import due_calls, random_call
 from tests.runtime.market.availability_actors import receipts
-from tests.runtime.market.crowd import LAG, VERIFIERS, Crowd, heights
+from tests.runtime.market.crowd import HONEST, LAG, SOLVERS, VERIFIERS, Act, Crowd, heights
 from tests.runtime.market.endings import is_at_stake
+from tests.runtime.market.market import BOND
 from tests.support.finality import finalized_by
 
 QUEUES = (
@@ -48,7 +51,8 @@ STRETCH = 16
 def play(seed: int, blocks: int) -> Crowd:
     """So many blocks of a crowd's doings, and then silence of all but the validator until no stake is locked.
 
-    Only proofs that lack a verifier are left then. So the workers return, until everything is over.
+    Only proofs that lack a verifier are left then. So the workers return, until everything is over. A refuted
+    verifier never returns to its proof, whose search never ends, so new verifiers join if that takes long.
     """
     crowd = Crowd(seed)
     room = system.parameters(crowd.state).block.normal_share
@@ -69,13 +73,22 @@ def play(seed: int, blocks: int) -> Crowd:
         if not any(True for _ in crowd.live()):
             break
         asks = [(name, workers.SetAsk("verifier", 400_000, 8)) for name in VERIFIERS] if number % 50 == 0 else []
-        crowd.author(*asks, *due_calls(crowd))
+        crowd.author(*asks, *(new_verifiers() if number == 300 else ()), *due_calls(crowd))
     assert not [task.status for _, task in crowd.live()], "not over"
     end = last_due(crowd) + LAG  # deadlines that demands had put off stay queued after their task's end
     while crowd.number <= end:
         crowd.author()
     assert not last_due(crowd), "a deadline of a task that is over is renewed"
     return crowd
+
+
+def new_verifiers() -> Iterator[Act]:
+    """The honest solvers begin to audit tasks of every kind."""
+    for name in sorted(HONEST.intersection(SOLVERS)):
+        yield name, workers.Register("verifier", BOND, 400_000, 8)
+        yield name, workers.Declare("verifier", system.RULES_VERSION)
+        yield name, workers.SetTerms("verifier", ANY_STAKE, True)
+        yield name, workers.TakeTolerant("verifier", True)
 
 
 def last_due(crowd: Crowd) -> int:
@@ -127,6 +140,8 @@ def test_many_random_markets_cover_the_markets_events() -> None:
     pallets = (tasks, profiles, proofs, disputes, reports, jackpot)
     declared = {name for pallet in pallets for name in pallet.PALLET.events}
     missing = declared - {"Progressed", "Located", "MovePlayed", "WitnessForfeited"}  # no crowd aims at these
+    missing -= {"VerifierWithheld"}  # only in a full audit, which no crowd asks for
+    missing -= {"SearchEnded"}  # only in blocks of earlier runtimes
     for seed in range(MANY.start, MANY.start + 4 * len(MANY)):
         missing -= events_of(seed) if missing else set()
     assert not missing
