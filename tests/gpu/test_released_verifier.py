@@ -1,4 +1,4 @@
-"""A verifier of the last release passes the full audit of what this build's solver trains, on the stand-in or the CPU.
+"""A verifier of the last release passes every segment that this build's solver trains, on the stand-in or the CPU.
 
 The release is not compiled here, so it replays with its NumPy kernels.
 """

@@ -33,6 +33,7 @@ error_log stderr;
 events {{}}
 http {{
   access_log off;
+  keepalive_timeout 0;  # the relay of `cutting` waits until the server closes
   client_body_temp_path {folder}/a; proxy_temp_path {folder}/b; fastcgi_temp_path {folder}/c;
   uwsgi_temp_path {folder}/d; scgi_temp_path {folder}/e;
   limit_req_zone $server_port zone=each:1m rate=30r/m;
