@@ -134,7 +134,7 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
         say(f"Resume with --continue {state} --first-step {course.last_step}.")
     say(f"State root 0x{root.hex()}")
     if folder:
-        say(f"Wrote the model and its certificate. {verification}")
+        say(verification)
         say(DIGEST.format(digest=show_digest(root)))
 
 
@@ -189,15 +189,15 @@ def _write_files(trained: Trained, out: Path | None, state: Path | None) -> None
 
 
 def _certify(result: LocalResult, state: Tensors, final_loss: float, folder: Path, include_data: bool) -> str:
-    """Write a certified folder, and say how it can be verified."""
+    """Write a certified folder, and return the sentences that announce it."""
     from solvent.ml.local.folders import write_local_folder
     from solvent.ml.training.saved_models.model_folder import explain_unfixed_files
-    from solvent.ml.training.saved_models.suggestion import describe_verification
+    from solvent.ml.training.saved_models.suggestion import describe_written_model
 
     write_local_folder([result], state, folder, include_data, warn=warn, final_loss=final_loss)
     if explanation := explain_unfixed_files(folder):
         warn(explanation)
-    return describe_verification(folder)
+    return describe_written_model(folder)
 
 
 def _find_update_ends(bundle: Bundle, first_step: int, last_step: int) -> set[int]:

@@ -42,6 +42,12 @@ def neighbour(tmp_path: Path) -> Iterator[Machine]:
     neighbour.remove()
 
 
+def assert_logged_once(machine: Machine, service: str, text: str) -> None:
+    command = f"docker compose logs {service}"
+    wait(lambda: text in machine.run(command), f"{text!r} in the log of {service}", 120)
+    assert machine.run(command).count(text) == 1
+
+
 def get_finalized_number(machine: Machine, node: str) -> int:
     return int(machine.call(node, "chain_getHeader", machine.call(node, "chain_getFinalizedHead"))["number"], 16)
 
@@ -127,8 +133,7 @@ def test_volumes_of_a_release_come_up_whole_and_can_be_upgraded(
         assert machine.run(f"docker compose logs {node}").count(f"runtime version {version} is outdated") == 1
     refusal = f"the network runs runtime version {version}, and this release's workers need"
     for worker in WORKERS:
-        wait(lambda: refusal in machine.run(f"docker compose logs {worker}"), f"the {worker}'s refusal", 120)  # noqa: B023
-        assert machine.run(f"docker compose logs {worker}").count(refusal) == 1
+        assert_logged_once(machine, worker, refusal)
 
     machine.run(upgrade)
     activation = machine.call("rpc", "chain_getSpec")["upgrades"][str(newest_sealed())]
