@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from solvent.cli.output import say, show_amount
-from solvent.cli.worker_folders import locking
+from solvent.cli.worker_folders import is_worker_running
 from solvent.client import Client, RpcFailed
 from solvent.ml.workers.outage.finishing import is_finishing
 from solvent.ml.workers.telemetry.fines import read_fines
@@ -48,8 +48,7 @@ def _is_running(folder: Path, status: dict[str, Any]) -> bool:
     if not status["running"] or abs(time.time() - status["time"]) >= 3 * WRITE_SECONDS:
         return False
     try:
-        with locking(folder) as is_stopped:
-            return not is_stopped
+        return is_worker_running(folder)
     except OSError:  # the lock cannot be asked
         return True
 

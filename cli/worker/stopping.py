@@ -6,7 +6,7 @@ import time
 from pathlib import Path
 
 from solvent.cli.output import fail, say
-from solvent.cli.worker_folders import list_worker_folders, locking
+from solvent.cli.worker_folders import is_worker_running, list_worker_folders
 from solvent.client import Client
 from solvent.ml.workers.outage.finishing import ask_to_finish, is_finishing
 from solvent.ml.workers.outage.switching_off import fetch_outlook
@@ -22,9 +22,8 @@ def finish_workers(work_dir: Path) -> None:
     """Tell the running workers of a work directory to finish. Exit with an error if there are none."""
     told = 0
     for folder in list_worker_folders(work_dir):
-        with locking(folder) as is_stopped:
-            if is_stopped:
-                continue
+        if not is_worker_running(folder):
+            continue
         ask_to_finish(folder)
         told += 1
         say(f"Told the {folder.parent.name} {folder.name} to take no new work, and to stop once it has none.")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import sys
+from pathlib import Path
 from typing import IO, Any
 
 _WINDOWS_LOCKED_BYTE = 2**40
@@ -25,6 +26,25 @@ def lock_file(file: IO[Any], is_inherited: bool = True) -> None:
         raise BlockingIOError(errno.EAGAIN, "the file is locked") from None
     except ImportError:
         raise OSError(errno.ENOLCK, "this system has no file locks") from None
+
+
+def is_locked(path: Path) -> bool:
+    """Return whether somebody has a file's inherited lock. Raises `OSError` if the system cannot tell.
+
+    Asking takes a shared lock for an instant. That can make `lock_file` fail, but is not reported here, except on
+    Windows, which has only exclusive locks.
+    """
+    with path.open() as file:
+        try:
+            if sys.platform == "win32":
+                lock_file(file)
+            else:
+                import fcntl
+
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+    return False
 
 
 def _lock(descriptor: int, is_inherited: bool) -> None:

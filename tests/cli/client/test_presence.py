@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
+import os
 import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -92,6 +95,32 @@ def test_a_workers_status_tells_a_dead_process_from_one_that_is_finishing(
     assert "Working on task" in finishing
     assert "run `solvent worker finish`" not in finishing
     assert "The solver is not running" in read_status(written=time.time()), "it has just been killed"
+
+
+def test_a_worker_that_restarts_during_a_status_query_waits_for_its_end(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    solver = account(SOLVERS[0])
+    folder = tmp_path / workers.SOLVER / to_ss58(solver)
+    empty = {"node": "", "block": 0, "slashed": None, "unusable": {}, "obstacles": [], "fines": []}
+    with claim_folder(folder):
+        (folder / STATUS_FILE).write_text(json.dumps({"time": time.time(), "running": True, **empty}))
+
+    flock, held = fcntl.flock, list[int]()
+
+    def lock_and_linger(file: Any, operation: int) -> None:
+        flock(file, operation)
+        held.append(os.dup(file.fileno()))  # the lock lasts until this is closed
+
+    with monkeypatch.context() as querying:
+        querying.setattr(fcntl, "flock", lock_and_linger)
+        assert [process["running"] for process in read_processes(tmp_path, solver)] == [False]
+    monkeypatch.setattr(
+        "solvent.ml.workers.service.session.time", SimpleNamespace(sleep=lambda _: os.close(held.pop()))
+    )
+    with claim_folder(folder):
+        assert not held
+        assert [process["running"] for process in read_processes(tmp_path, solver)] == [True]
 
 
 def test_a_workers_status_says_that_it_is_absent_until_it_returns(
