@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 
 from solvent.ml.exact.backend import Backend
@@ -60,5 +61,5 @@ def measure_speed(backend: Backend) -> float:
 def promise_speed(measured: float) -> int:
     """Return the operations per second that a worker can safely promise: a quarter of those measured, since real steps
     are less efficient. It is rounded down to a power of two of GFLOP/s, so that it seldom changes with a restart."""
-    whole = int(measured / MARGIN / 1e9)
-    return 10**9 << whole.bit_length() - 1 if whole else 0
+    gflops = measured / MARGIN / 1e9
+    return int(math.ldexp(1e9, math.floor(math.log2(gflops)))) if gflops else 0

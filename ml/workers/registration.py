@@ -243,7 +243,7 @@ def _state_terms(session: Session, terms: workers.SetTerms) -> None:
     session.call("workers", terms)
     max_stake = None if terms.maximum_stake == consent.ANY_STAKE else terms.maximum_stake
     gflops = speed_in_operations(terms.speed, session.chain.read(system.PARAMETERS).block) / 1e9
-    session.log.event("terms_stated", max_stake=max_stake, private=terms.private, gflops=round(gflops, 2))
+    session.log.event("terms_stated", max_stake=max_stake, private=terms.private, gflops=round(gflops, 6))
 
 
 def _has_opted_in(session: Session, role: str) -> bool:

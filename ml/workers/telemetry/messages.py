@@ -182,7 +182,7 @@ def _in_words(key: str, value: object) -> str | None:
         yes, no = YES_OR_NO[key]
         return yes if value else no
     if key == "gflops" and isinstance(value, float):
-        return f"{value:,.2f}".rstrip("0").rstrip(".")
+        return f"{value:.3g}" if value < 1 else f"{value:,.2f}".rstrip("0").rstrip(".")
     if isinstance(value, list):
         listed = ", ".join(map(str, value))
         if key not in ("segments", "failed"):

@@ -57,6 +57,11 @@ def test_every_event_with_fields_has_a_sentence() -> None:
             "Taking no private tasks, staking at most 5 SOLV on a job, and promising 0 GFLOP/s.",
         ),
         (
+            "terms_stated",
+            {"max_stake": None, "private": False, "gflops": 0.003906},
+            "Taking no private tasks, staking any amount on a job, and promising 0.00391 GFLOP/s.",
+        ),
+        (
             "segment_replayed",
             {"task": "t", "segment": 2, "steps": 5, "same": False, "root": "r"},
             "Replayed segment 2 of task t. The result differs from the solver's.",

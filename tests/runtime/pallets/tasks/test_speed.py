@@ -135,7 +135,10 @@ def test_a_submitter_gets_the_lowest_speed_that_fits_or_is_shown_what_would() ->
     )
 
 
-@pytest.mark.parametrize(("measured", "promised"), [(3.9e9, 0), (4e9, 10**9), (127e9, 16 * 10**9), (128e9, 32 * 10**9)])
+@pytest.mark.parametrize(
+    ("measured", "promised"),
+    [(0, 0), (2e7, 10**9 // 256), (3.9e9, 10**9 // 2), (4e9, 10**9), (127e9, 16 * 10**9), (128e9, 32 * 10**9)],
+)
 def test_a_worker_promises_at_most_a_quarter_of_its_speed(measured: float, promised: int) -> None:
     assert promise_speed(measured) == promised
 
