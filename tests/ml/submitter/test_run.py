@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import closing, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
@@ -230,10 +230,10 @@ def test_a_run_waits_out_obstacles_and_reports_them(
     assert client.read(system.NONCES, account(SUBMITTER)) == 4, "a submission and a release for each part"
 
 
-@pytest.mark.parametrize("spare", [0, TOKEN], ids=["no budget", "budget"])
-def test_a_run_demands_a_withheld_model_if_its_budget_allows(
+def start_with_withheld_model(
     spare: int, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+) -> tuple[Any, Run, bytes]:
+    """Return a client, a run with ``spare`` nano-SOLV left of its budget, and its task, whose model is withheld."""
     monkeypatch.setattr("solvent.runtime.pallets.tasks.calls.store_model", lambda *_: None)  # as before version 8
     client = open_market(tmp_path, has_validator=True)
     run = start(client, compiled, Single())
@@ -248,6 +248,25 @@ def test_a_run_demands_a_withheld_model_if_its_budget_allows(
         return get_blob(root, max_bytes)
 
     client.get_blob = hide_manifest
+    return client, run, task
+
+
+def test_a_demand_beyond_the_budget_names_one_that_covers_it(
+    compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client, run, task = start_with_withheld_model(0, compiled, tmp_path, monkeypatch)
+    with closing(run.follow()) as events:
+        refusal = next(str(event) for event in events if str(event).startswith("Cannot demand"))
+    (budget,) = re.findall(r"resume with a higher `budget` \(([\d.]+) SOLV cover this call\)", refusal)
+    run.set_budget(float(budget))
+    assert compute_state_root(run.result().state) == client.read(tasks.TASKS, task).final_root
+
+
+@pytest.mark.parametrize("spare", [0, TOKEN], ids=["no budget", "budget"])
+def test_a_run_demands_a_withheld_model_if_its_budget_allows(
+    spare: int, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client, run, task = start_with_withheld_model(spare, compiled, tmp_path, monkeypatch)
     monkeypatch.setattr(collector, "DOWNLOAD_POLLS", 2)
     notices = list[str]()
     with nullcontext() if spare else pytest.raises(PartFailed, match="cannot be fetched"):
