@@ -30,7 +30,8 @@ ALICE, BOB = public_key(derive_seed("//Alice")), public_key(derive_seed("//Bob")
 @pytest.fixture
 def client(window: Browser, tmp_path: Path) -> Iterator[Client]:
     """A client of a new chain, with the browser looking at its explorer."""
-    with running_node(tmp_path, seal_seconds=0.2) as (_, client):
+    # Empty blocks are so rare that no referendum ends within the test's timeout.
+    with running_node(tmp_path, seal_seconds=3.0) as (_, client):
         window.base = client.url
         yield client
         window.driver.get("about:blank")  # a node takes seconds to stop while a page is subscribed
@@ -66,7 +67,6 @@ def free(client: Client, account: bytes) -> int:
 
 def test_a_reader_sends_tokens_votes_and_bonds(client: Client, window: Browser) -> None:
     alice = derive_seed("//Alice")
-    client.submit_and_wait(alice, "democracy", democracy.Propose(LOWER_FEE, 10**13))
     assert client.submit_and_wait(alice, "workers", workers.Register("solver", 5000 * 10**9, 1, 1)).ok
     window.open(f"send/transfer/{to_ss58(BOB)}")
     fill(window, "key", secret="Alise of mine")
@@ -91,6 +91,7 @@ def test_a_reader_sends_tokens_votes_and_bonds(client: Client, window: Browser) 
     assert client.read(workers.WORKERS, (ALICE, "solver")).bond == 5500 * 10**9
 
     wait_for_text(window, "#send-vote", "No open referenda")
+    assert client.submit_and_wait(alice, "democracy", democracy.Propose(LOWER_FEE, 10**13)).ok
     while client.read(democracy.REFERENDA, 0) is None:
         client.submit_and_wait(alice, "system", system.Remark(b"a block"))
     wait_for_text(window, "#send-vote", "Conviction")
