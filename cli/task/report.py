@@ -178,7 +178,7 @@ def describe_price(offer: Offer) -> str:
     limit = offer.spec.price_limit
     if raised := offer.needs.raised_limit:
         purposes = {
-            "fees": "to help cover its workers' transaction fees",
+            "fees": "to cover its workers' transaction fees",
             "stake": "to allow the stake that --value needs",
         }
         return (

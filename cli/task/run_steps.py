@@ -19,7 +19,7 @@ from solvent.cli.task.report import show_maximum
 from solvent.ml.backend.trained_state import require_finite
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.events import Display, RoundFinished, RunFinished, TaskProgress, TaskReplaced
-from solvent.ml.submitter.launch.cost_cap import choose_limit, describe_excess, fit_quote, suggest_budget
+from solvent.ml.submitter.launch.cost_cap import choose_limit, describe_excess, quote_maximum, suggest_budget
 from solvent.ml.submitter.request import to_solv
 from solvent.ml.submitter.retry import Waiting, log
 from solvent.ml.submitter.run import Run
@@ -45,7 +45,7 @@ def confirm_payment(most: int, limit: int, is_confirmed: bool, fees: int = 0) ->
 
 def start_run(run: Run, out: Path, as_json: bool, budget: int | None, is_confirmed: bool) -> Run:
     """Show what a run costs at most, and start it if the user agrees."""
-    maximum = fit_quote(run, budget)
+    maximum = quote_maximum(run)
     limit = choose_limit(run, budget, maximum)
     if run.quote.rounds and not as_json:
         show_quote(run)

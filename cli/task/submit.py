@@ -22,7 +22,7 @@ from solvent.keys import account_of
 from solvent.ml.backend.inputs.kept_bundles import tasks_folder
 from solvent.ml.submitter.accounting.task_names import require_public_name
 from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.launch.cost_cap import choose_limit, create_within_budget, fit_quote
+from solvent.ml.submitter.launch.cost_cap import choose_limit, create_within_budget, quote_maximum
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.tasks.keepers import advise_on_absence
 from solvent.ml.submitter.tasks.placed_models import describe_keeping
@@ -63,7 +63,7 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
             Run.create, secret_key, client, file, SINGLE, request, public_name, *sizes, accept=options["accept"]
         )
         run = create_within_budget(client, request, SINGLE, budget, create, public_name)
-        maximum = fit_quote(run, budget, public_name)
+        maximum = quote_maximum(run, public_name)
         offer = run.quote.rounds[0][0].offer
         limit = choose_limit(run, budget, maximum)
         if not as_json:

@@ -132,7 +132,7 @@ class Request:
     )
     """The price that you offer per gas, the unit of computation, in nano-SOLV. The default is the market price, or 100
     nano-SOLV if that is less. A tiny task might pay its workers less than their transaction fees. Solvent then
-    raises the price to help cover those fees, even if you set it.
+    raises the price to cover those fees, even if you set it.
 
     A task's price limits the stake that it can require of its solver. If a task of only one step is too cheap for the
     stake that the option ``value`` asks for, Solvent may raise its price too."""
@@ -263,13 +263,6 @@ class Request:
         precision = self.precision or "bf16"
         tau_max = self.tau_max or DEFAULT_TOLERANCE[precision]
         return precision, round(PARTS * tau_max)
-
-
-class DefaultPricedRequest(Request):
-    """A request whose ``price_limit`` is the market's, and not the user's. So it may be raised for verifiers' proxies.
-
-    It adds no field, since a request's fields identify a paid training.
-    """
 
 
 TASK_OPTIONS = find_options(Request)

@@ -17,7 +17,7 @@ import secrets
 import shutil
 import tempfile
 import weakref
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from functools import cached_property, partial
@@ -36,7 +36,6 @@ from solvent.ml.backend.trained_state import describe_divergence
 from solvent.ml.progress import stage
 from solvent.ml.submitter.accounting.journal import (
     BEFORE_THE_RUN,
-    DEFAULT_PRICED,
     JOURNAL_FILE,
     Entry,
     EntryState,
@@ -69,8 +68,7 @@ from solvent.ml.submitter.matching.missing_workers import find_shortage
 from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Finished, Job, Plan, Round, Rule, Single
 from solvent.ml.submitter.pricing.audit_level import with_assurance, with_assurance_of
-from solvent.ml.submitter.pricing.proxy_fees import read_spendable
-from solvent.ml.submitter.pricing.task_terms import covers_proxies, with_price_limit
+from solvent.ml.submitter.pricing.task_terms import with_price_limit
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
 from solvent.ml.submitter.tasks.keepers import advise_on_absence
@@ -136,7 +134,6 @@ def submit(  # noqa: PLR0913 - what to train, and how to pay for it
     secret_key, client = connect(account, node)
 
     def require_affordable(run: Run) -> None:
-        fit_price_limits([run], lambda: run.quote.total <= limit)
         if run.quote.total > limit:
             maximum = show_amount(run.quote.total, "up")
             raise BudgetExceeded(f"it may cost {maximum}, more than `budget` {format_amount(limit)}")
@@ -313,15 +310,6 @@ class Run:
         self.journal.request = describe_request(request)
         vars(self).pop("quote", None)
 
-    def _stop_covering_proxies(self) -> None:
-        """Price the run as if the user had given its default price limit."""
-        self.request = Request(**vars(with_price_limit(self.client, self.request)))
-        self.builder.request = self.request
-        self.builder.reprice(self.builder.worker_snapshot)
-        vars(self).pop("quote", None)
-        self.journal.request.pop(DEFAULT_PRICED, None)
-        self.journal.request["price_limit"] = self.request.price_limit
-
     def adopt(self, task: bytes, spec: TaskSpec, earlier: Mapping[bytes, int] | None = None) -> None:
         """Use an existing task as this run's first task, so that it is not paid for again.
 
@@ -350,7 +338,6 @@ class Run:
         if not self.journal.entries:
             require_consent(self.client, self.request)
             require_private_programs(self)
-            fit_price_limits([self], lambda: self.quote.total <= limit)
             patiently(self.client, partial(require_node_space, self.client, self._secret_key, self.quote, self.request))
         self.journal.limit = limit
         self.journal.extras = extras
@@ -400,7 +387,7 @@ class Run:
             jobs = context.list_jobs()
             if jobs and self._has_node_space(interim):
                 # 4. Submit the jobs that the journal does not have as submitted. Each task is journaled first.
-                yield from self._submit_jobs(context, jobs)
+                yield from submit_jobs(context, jobs, lambda: self.quote)
 
                 # 5. Wait for their models, score them and journal the round. Until that write, a crash only repeats
                 # downloads and scoring.
@@ -419,16 +406,6 @@ class Run:
         best = journal.rounds[-1].ranking[0]
         yield RunFinished(best.task, journal.paid, journal.fees, journal.has_storage)
         return True
-
-    def _submit_jobs(self, context: RunContext, jobs: Sequence[Job]) -> Iterator[Event]:
-        """Submit jobs. If what is left of the budget does not also cover verifiers' proxies, do without that."""
-        if covers_proxies(self.request):
-            try:
-                yield from submit_jobs(context, jobs, lambda: self.quote)
-                return
-            except BudgetExceeded:
-                self._stop_covering_proxies()
-        yield from submit_jobs(context, jobs, lambda: self.quote)
 
     def _check_finished_rounds(self, context: RunContext) -> Generator[Event, None, InterimProofs]:
         """Journal the costs of the tasks that have ended, and roll the run back if an interim proof is refuted."""
@@ -494,7 +471,7 @@ class Run:
         """Do only the stages of `_advance` that submit. Return whether the round's tasks are on chain."""
         if not context.budget.recover():
             return False
-        yield from self._submit_jobs(context, context.list_jobs())
+        yield from submit_jobs(context, context.list_jobs(), lambda: self.quote)
         return True
 
     def rounds(self, timeout: float | None = None) -> Iterator[RoundFinished]:
@@ -612,24 +589,6 @@ def require_private_programs(run: Run) -> None:
     if run.request.readers:
         for bundle in run.builder.bundles.values():
             require_no_constants(bundle)
-
-
-def fit_price_limits(runs: Sequence[Run], is_within_cap: Callable[[], bool]) -> None:
-    """Let the unpaid runs of one payer cover verifiers' proxies only if the user's cap and balance allow that.
-
-    A budget or balance that suffices without this allowance must never be refused because of it.
-
-    :param is_within_cap: compares the runs' quotes with the cap.
-    """
-    covering = [run for run in runs if covers_proxies(run.request)]
-    if not covering:
-        return
-    client, secret_key = runs[0].client, runs[0]._secret_key
-    spendable = patiently(client, partial(read_spendable, client, secret_key))
-    if is_within_cap() and sum(run.quote.total for run in runs) <= spendable:
-        return
-    for run in covering:
-        run._stop_covering_proxies()
 
 
 def connect(account: str | bytes | None, node: Client | str | None) -> tuple[bytes, Client]:

@@ -11,7 +11,6 @@ from solvent.client import Client
 from solvent.keys import account_of
 from solvent.ml.backend.inputs.start_state import FRESH
 from solvent.ml.submitter.accounting.journal import (
-    DEFAULT_PRICED,
     Journal,
     describe_plan,
     describe_request,
@@ -51,7 +50,6 @@ def resume_shards(
             journal.request["readers"] = request.readers
         if request.price_limit:
             journal.request["price_limit"] = request.price_limit
-            journal.request.pop(DEFAULT_PRICED, None)
         if budget is not None:
             journal.limit = budget
         if rule != NEVER:

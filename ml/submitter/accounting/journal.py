@@ -22,7 +22,7 @@ from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter import migrations
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, NewerFormat, RunBusy
 from solvent.ml.submitter.plan import Plan, Round
-from solvent.ml.submitter.request import DefaultPricedRequest, Request
+from solvent.ml.submitter.request import Request
 from solvent.ml.submitter.tasks.task_files import Hosting
 from solvent.ml.training.compiler_version import UNKNOWN
 from solvent.runtime import codec
@@ -235,8 +235,6 @@ BUILT_IN_PLANS = {
     "sweep": "solvent.ml.workloads.sweep:Sweep",
 }
 """The names that journals store, and where each class is today. So a plan's class may move or be renamed."""
-DEFAULT_PRICED = "is_default_priced"
-"""The key that marks a stored `DefaultPricedRequest`."""
 
 
 def describe_plan(plan: Plan) -> StoredPlan:
@@ -260,8 +258,6 @@ def read_plan(journal: Journal) -> Plan:
 def describe_request(request: Request) -> dict[str, Any]:
     """Return a request as the journal stores it: every field by its name, and the id of its base task in hex."""
     stored = asdict(request)
-    if isinstance(request, DefaultPricedRequest):
-        stored[DEFAULT_PRICED] = True
     start = request.start
     if start.base:
         base_field = "continues" if start.continues else "fine_tunes"
@@ -276,7 +272,7 @@ def read_request(journal: Journal) -> Request:
     values["start"] = _read_start(stored["start"])
     values["hosting"] = msgspec.convert(stored["hosting"], Hosting)
     values["readers"] = tuple(stored["readers"])
-    return DefaultPricedRequest(**values) if stored.get(DEFAULT_PRICED) else Request(**values)
+    return Request(**values)
 
 
 def _read_start(stored: dict[str, Any]) -> Start:

@@ -34,7 +34,7 @@ from solvent.ml.submitter.launch.cost_cap import (
 )
 from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, to_solv
-from solvent.ml.submitter.run import SINGLE, Run, fit_price_limits, require_private_programs
+from solvent.ml.submitter.run import SINGLE, Run, require_private_programs
 from solvent.ml.submitter.tasks.private_tasks import describe_readers, resolve_allowlist
 from solvent.ml.submitter.train_call.confirmation import FULL_ASSURANCE, describe_obstacle
 from solvent.ml.submitter.train_call.reuse.question import PaidTask, build_question
@@ -206,7 +206,6 @@ def start_within_budget(payment: Payment, runs: Sequence[Run]) -> None:
 
     :raises BudgetExceeded: if it does not, or the user declines.
     """
-    _fit_to_budget(runs, payment.budget)
     unpaid = {run: amount for run in runs if (amount := _quote_rest(run))}
     if not unpaid:
         return
@@ -238,18 +237,8 @@ def require_affordable(
         Run.create(payment.secret_key, payment.client, bundle, SINGLE, own_request)
         for bundle, own_request in zip(bundles, own_requests, strict=True)
     ]
-    _fit_to_budget(runs, payment.budget)
     total = sum(map(quote_maximum, runs))
     _require_within(payment.budget, total, total)
-
-
-def _fit_to_budget(runs: Sequence[Run], budget: int | None) -> None:
-    """Fit the default price limits of the runs that have no task yet to a budget for all ``runs``."""
-
-    def is_within_budget() -> bool:
-        return budget is None or sum(count_spent(run) + _quote_rest(run) for run in runs) <= budget
-
-    fit_price_limits([run for run in runs if not run.journal.get_round(0)], is_within_budget)
 
 
 def _require_within(budget: int, total: int, to_pay: int) -> None:

@@ -13,7 +13,7 @@ from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.plan import Plan
 from solvent.ml.submitter.request import Request
-from solvent.ml.submitter.run import Run, fit_price_limits, require_private_programs
+from solvent.ml.submitter.run import Run, require_private_programs
 from solvent.runtime.pallets import tasks
 from solvent.runtime.parameters import TOKEN
 
@@ -29,18 +29,12 @@ def create_within_budget(
     """Return ``create()``. Raises as `require_consent` before that, and `BudgetExceeded` before the comparison."""
 
     def require_affordable(run: Run) -> None:
-        choose_limit(run, budget, fit_quote(run, budget, public_name))
+        choose_limit(run, budget, quote_maximum(run, public_name))
 
     require_consent(client, request)
     run = compile_within_budget(client, request, plan, budget, create, require_affordable)
     require_private_programs(run)
     return run
-
-
-def fit_quote(run: Run, budget: int | None, public_name: str = "") -> int:
-    """Fit the default price limit of a run that has not started to a budget, and return its `quote_maximum`."""
-    fit_price_limits([run], lambda: is_within(budget, quote_maximum(run, public_name)))
-    return quote_maximum(run, public_name)
 
 
 def is_within(budget: int | None, amount: int) -> bool:
@@ -49,7 +43,7 @@ def is_within(budget: int | None, amount: int) -> bool:
 
 
 def choose_limit(run: Run, budget: int | None, maximum: int) -> int:
-    """Return the limit for `Run.start`: the user's budget, or else the ``maximum`` of `fit_quote` and a reserve.
+    """Return the limit for `Run.start`: the user's budget, or else the ``maximum`` of its quote and a reserve.
 
     :raises BudgetExceeded: if the budget is below the maximum.
     """

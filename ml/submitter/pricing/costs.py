@@ -8,13 +8,12 @@ from typing import TYPE_CHECKING, cast
 from solvent.client import Client
 from solvent.ml.submitter.matching.market import reserves_for
 from solvent.ml.submitter.pricing.block_space import validate_depth
-from solvent.ml.submitter.pricing.proxy_fees import find_limit_for_proxies
 from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
+from solvent.ml.submitter.pricing.worker_fees import find_lowest_limit
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import MarketParameters
-from solvent.runtime.pallets import system, tasks, transaction_payment
+from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Estimate, Options, Task, TaskSpec
-from solvent.runtime.pallets.tasks.minimum_prices import least_limit
 from solvent.runtime.releases.quotes import price_as_of
 
 if TYPE_CHECKING:
@@ -41,19 +40,12 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_
 
 
 def price_covering_fees(
-    client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_OPTIONS, for_proxies: bool = False
+    client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_OPTIONS
 ) -> tuple[TaskSpec, Estimate]:
-    """Price a task, and raise its price limit if it is too small to cover its workers' transaction fees.
-
-    :param for_proxies: whether it also covers those of verifiers that sign with a proxy key.
-    """
+    """Price a task, and raise its price limit if it is too small to cover its workers' transaction fees."""
     estimate = price(client, bundle, spec, options)
-    fee_parameters = client.read(system.PARAMETERS).fees
-    multiplier = client.read(transaction_payment.MULTIPLIER)
     reserves = reserves_for(client, bundle, spec, estimate, options)
-    minimum_limit = least_limit(estimate, fee_parameters, multiplier, reserves.demands)
-    if for_proxies:
-        minimum_limit = max(minimum_limit, find_limit_for_proxies(client, bundle.programs, spec, estimate, options))
+    minimum_limit = find_lowest_limit(client, bundle.programs, spec, estimate, options, reserves.demands)
     if minimum_limit <= spec.price_limit:
         return spec, estimate
     raised_spec = replace(spec, price_limit=minimum_limit)

@@ -30,7 +30,7 @@ from solvent.ml.submitter.pricing.cached_reads import with_cached_reads
 from solvent.ml.submitter.pricing.costs import price, price_covering_fees
 from solvent.ml.submitter.pricing.program_limits import choose_limit, require_within_limit
 from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
-from solvent.ml.submitter.pricing.task_terms import covers_proxies, options_for, spec_of
+from solvent.ml.submitter.pricing.task_terms import options_for, spec_of
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.ml.submitter.tasks.private_tasks import resolve_allowlist
 from solvent.runtime.codec import encode, replace
@@ -150,23 +150,10 @@ def _prefer_demandable(client: Client, spec: TaskSpec, pools: Pools, build_offer
 def _offer_for_pools(
     client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, pools: Pools
 ) -> Offer:
-    if not covers_proxies(request):
-        return _size_offer(client, bundle, spec, options, request, pools, for_proxies=False)
-    offer = _size_offer(client, bundle, spec, options, request, pools, for_proxies=True)
-    if not offer.needs.obstacle or offer.spec.price_limit == spec.price_limit:
-        return offer
-    # A higher limit locks more of the workers' bonds, which may be why the task would wait.
-    cheaper = _size_offer(client, bundle, spec, options, request, pools, for_proxies=False)
-    return offer if cheaper.needs.obstacle else cheaper
-
-
-def _size_offer(
-    client: Client, bundle: Bundle, spec: TaskSpec, options: Options, request: Request, pools: Pools, for_proxies: bool
-) -> Offer:
     requested_limit = spec.price_limit
     limit_for_stake = None
     # The price limit decides who could be drawn, so it is settled first.
-    spec, _ = price_covering_fees(client, bundle, spec, replace(options, deterred=0), for_proxies)
+    spec, _ = price_covering_fees(client, bundle, spec, replace(options, deterred=0))
     if options.deterred:
         unsplit = list_alternatives(
             client, spec, options, may_add=request.audits is None, may_be_full=may_become_full(client, request)
@@ -180,7 +167,7 @@ def _size_offer(
             limit_for_stake = spec.price_limit
     else:
         spec = split_audit(pools, spec, options)
-    spec, estimate = price_covering_fees(client, bundle, spec, options, for_proxies)
+    spec, estimate = price_covering_fees(client, bundle, spec, options)
 
     needs = find_needs(client, bundle, spec, estimate, options, pools)
     base_url, base_model_note = choose_reference(client, bundle, spec, needs, request.hosting, bool(request.readers))

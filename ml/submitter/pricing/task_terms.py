@@ -21,7 +21,7 @@ from solvent.ml.submitter.matching.min_speed import choose_deadline_options, cou
 from solvent.ml.submitter.pricing.audit_level import choose_assurance
 from solvent.ml.submitter.pricing.audit_sizing import divide_audit
 from solvent.ml.submitter.pricing.costs import market_of, price
-from solvent.ml.submitter.request import DEFAULT_REQUEST, DefaultPricedRequest, Request
+from solvent.ml.submitter.request import DEFAULT_REQUEST, Request
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks
@@ -43,13 +43,7 @@ def with_price_limit(client: Client, request: Request) -> Request:
     """Return the request with a price limit, so that all parts of a training share it."""
     if request.price_limit:
         return request
-    priced = dataclasses.replace(request, price_limit=default_price_limit(client))
-    return DefaultPricedRequest(**vars(priced)) if type(request) is Request else priced  # a subclass keeps its fields
-
-
-def covers_proxies(request: Request) -> bool:
-    """Return whether a request leaves the price limit to Solvent, which then allows for the fees of proxy keys."""
-    return request.price_limit is None or isinstance(request, DefaultPricedRequest)
+    return dataclasses.replace(request, price_limit=default_price_limit(client))
 
 
 def spec_of(client: Client, bundle: Bundle, request: Request, part: Part | None = None) -> TaskSpec:

@@ -10,7 +10,7 @@ from solvent.machine.sizes import format_size
 from solvent.ml.progress import interrupting
 from solvent.ml.submitter.engine.dev_admission import require_possible
 from solvent.ml.submitter.errors import BudgetExceeded, InvalidRequest
-from solvent.ml.submitter.launch.cost_cap import choose_limit, describe_excess, explain_fees, fit_quote
+from solvent.ml.submitter.launch.cost_cap import choose_limit, describe_excess, explain_fees, quote_maximum
 from solvent.ml.submitter.matching.detection_guarantee import summarize_guarantees
 from solvent.ml.submitter.pricing.offer import Offer
 from solvent.ml.submitter.request import to_solv
@@ -40,7 +40,7 @@ def confirm_price(
     :raises BudgetExceeded: if the price is above the budget, or the user declines it.
     :raises InvalidRequest: if there is no budget, and nobody can be asked; or a development chain cannot take the run.
     """
-    maximum = fit_quote(run, budget, public_name)
+    maximum = quote_maximum(run, public_name)
     limit = choose_limit(run, budget, maximum)
     require_possible(run.client, run.quote, run.journal.account)
 

@@ -25,7 +25,7 @@ from solvent.ml.submitter.accounting.journal import EntryState, Journal, find_ru
 from solvent.ml.submitter.accounting.task_names import read_note
 from solvent.ml.submitter.engine.adoption import adopt_task
 from solvent.ml.submitter.errors import InvalidRequest
-from solvent.ml.submitter.launch.cost_cap import choose_limit, fit_quote
+from solvent.ml.submitter.launch.cost_cap import choose_limit, quote_maximum
 from solvent.ml.submitter.plan import CheckpointStops, Single, Stops
 from solvent.ml.submitter.pricing.audit_level import with_assurance_of
 from solvent.ml.submitter.request import to_solv
@@ -111,7 +111,7 @@ def open_run(call: PaidCall, requested: RequestedTraining, **extras: str) -> Run
 def require_within_cap(payer: Payer, requested: RequestedTraining) -> None:
     """Raise the `BudgetExceeded` that `open_run` would, for a training that is not paid for. Nothing is stored."""
     run = _create_run(payer, requested, sent=None)
-    choose_limit(run, payer.budget, fit_quote(run, payer.budget, _choose_public_name(run, requested)))
+    choose_limit(run, payer.budget, quote_maximum(run, _choose_public_name(run, requested)))
 
 
 def reopen(run: Run, budget: int | None) -> Run:

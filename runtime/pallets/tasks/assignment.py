@@ -312,7 +312,7 @@ def _least_price(state: State, task: Task) -> int:
     """Return the price per gas at which a task covers its solver's transaction fees and holders' fees."""
     prices = system.parameters(state).fees
     multiplier = transaction_payment.MULTIPLIER.get(state)
-    return least_solver_price(task.estimate, prices, multiplier, reserves_of(state, task).demands)
+    return least_solver_price(task.spec, task.estimate, prices, multiplier, reserves_of(state, task).demands)
 
 
 def find_solvers(ctx: Context, task: Task, others: tuple[bytes, ...]) -> Candidates:

@@ -1,36 +1,35 @@
-"""Minimum prices: a job must pay at least its worker's transaction fees, however small it is.
+"""Minimum prices: a task must pay at least its solver's transaction fees, however small it is.
 
 For a tiny task the draw raises the price per gas, up to the submitter's limit
-(`solvent.runtime.pallets.tasks.assignment`). Clients set no limit below that (`least_limit`).
+(`solvent.runtime.pallets.tasks.assignment`). Clients set no limit below that price.
 """
 
 from __future__ import annotations
 
 from solvent.runtime.pallets.tasks.pricing import Estimate
+from solvent.runtime.pallets.tasks.spec import TaskSpec, segment_count
 from solvent.runtime.pallets.transaction_payment import fee_at
 from solvent.runtime.parameters import PARTS, FeeParameters
-from solvent.runtime.weights import CALLS
+from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
-SOLVING = ("tasks.accept", "tasks.heartbeat", "tasks.heartbeat", "proofs.register")
-"""The calls whose fees a solver's price must cover."""
-VERIFYING = ("proofs.accept_audit", "proofs.submit_verdict", "proofs.open_witness")
-"""The calls whose fees a verifier's price must cover."""
+SOLVING = ("tasks.accept", "tasks.heartbeat", "tasks.heartbeat", "tasks.attach_losses")
+"""A solver's calls before it registers its proof. Heartbeats after the first and before the last step are optional."""
 CALL_BYTES = 1000
-"""The bytes of one such call, signature and checkpoints included. Few have more."""
+"""The most bytes of a worker's call without its lists, signature and proxy included."""
+CHECKPOINT_BYTES = 32 + 8
+"""What each checkpoint adds to a proof: its root, and its magnitude in tolerant mode."""
 
 
-def least_solver_price(estimate: Estimate, prices: FeeParameters, multiplier: int, demands: int = 0) -> int:
+def least_solver_price(spec: TaskSpec, estimate: Estimate, prices: FeeParameters, multiplier: int, demands: int) -> int:
     """Return the price per gas that covers a solver's calls, and what verifiers' ``demands`` can cost it."""
-    return _price(SOLVING, estimate.gas, prices, multiplier) + -(-demands // estimate.gas)
+    checkpoints = segment_count(spec)
+    proof_weight = CALLS["proofs.register"] + checkpoints * CALLS["proofs.register.checkpoint"]
+    fees = compute_worker_fee(prices, multiplier, CALL_BYTES + checkpoints * CHECKPOINT_BYTES, proof_weight)
+    fees += sum(compute_worker_fee(prices, multiplier, CALL_BYTES, CALLS[name]) for name in SOLVING)
+    return -(-(fees + demands) // estimate.gas)
 
 
-def least_limit(estimate: Estimate, prices: FeeParameters, multiplier: int, demands: int = 0) -> int:
-    """Return the lowest price limit that covers `least_solver_price` and the verifiers' calls."""
-    verifying = _price(VERIFYING, estimate.audit_gas, prices, multiplier)
-    return max(least_solver_price(estimate, prices, multiplier, demands), verifying)
-
-
-def _price(calls: tuple[str, ...], gas: int, prices: FeeParameters, multiplier: int) -> int:
-    """Return the price per gas that covers these calls. A fee multiplier below 1 is ignored, since it may rise."""
-    fees = sum(fee_at(prices, max(multiplier, PARTS), CALL_BYTES, CALLS[name]) for name in calls)
-    return -(-fees // gas)
+def compute_worker_fee(prices: FeeParameters, multiplier: int, length: int, call_weight: int) -> int:
+    """Return the fee of a call that a proxy key signs. A fee multiplier below 1 is ignored, since it may rise."""
+    weight = compute_extrinsic_weight(length, call_weight + CALLS["proxy.proxy"])
+    return fee_at(prices, max(multiplier, PARTS), length, weight)

@@ -18,7 +18,7 @@ from solvent.runtime.pallets import workers
 from tests.rpc.state_node import StateNode
 from tests.runtime.market.presence_market import PresenceMarket, key_of
 
-FOR_FEES = "to help cover its workers' transaction fees"
+FOR_FEES = "to cover its workers' transaction fees"
 FOR_STAKE = "to allow the stake that --value needs"
 
 

@@ -198,7 +198,7 @@ def test_after_a_failed_part_the_printed_command_trains_it_again(
             market.run_until(name, "settled")
 
     wait_by(monkeypatch, market, cancel)
-    broken = train(bundle, "--part", 2, "--stop-below", 0.6, "--price-limit", 100)  # no allowance for proxies to spare
+    broken = train(bundle, "--part", 2, "--stop-below", 0.6)
     assert (broken.exit_code, "cancelled" in broken.stderr) == (1, True)
     assert not balances.held(market.chain.chain.state, account(SUBMITTER), tasks.escrow_reason(waited[1]))
     again = shlex.split(broken.stderr.splitlines()[-1])

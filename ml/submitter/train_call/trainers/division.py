@@ -25,7 +25,7 @@ from solvent.ml.submitter.engine.interim_parts import InterimStops
 from solvent.ml.submitter.engine.node_space import measure_run
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
-from solvent.ml.submitter.launch.cost_cap import fit_quote, is_within, quote_maximum
+from solvent.ml.submitter.launch.cost_cap import is_within, quote_maximum
 from solvent.ml.submitter.matching.detection_guarantee import find_weakest
 from solvent.ml.submitter.plan import CheckpointStops, Plan, Single, Stops
 from solvent.ml.submitter.pricing.costs import market_of
@@ -168,7 +168,7 @@ def _can_start_unsettled(run: Run, sent: TaskSpec | None, budget: int | None, na
         print_line("With a `seed` in the request and dropout, each part waits for the one before to settle.")
         return False
     try:
-        maximum = fit_quote(run, budget, name)
+        maximum = quote_maximum(run, name)
     except (InvalidRequest, TaskTooLarge, tasks.InvalidSpec):
         return False
     # A cut part uploads its whole start state, which adds to the disk space that it requires of workers.

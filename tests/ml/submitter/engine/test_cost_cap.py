@@ -2,7 +2,6 @@
 
 import json
 import re
-from dataclasses import replace
 from decimal import Decimal
 
 import pytest
@@ -12,19 +11,14 @@ from click.testing import CliRunner
 import solvent
 from solvent.amounts import format_amount
 from solvent.cli.task.main import command
-from solvent.extrinsics.balance_checks import LEFT_FOR_FEES
 from solvent.keys import ProxySeed, account_of, seed_of
-from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.errors import BudgetExceeded
-from solvent.ml.submitter.matching.market import default_price_limit
-from solvent.ml.submitter.plan import Parts
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.runtime.crypto import public_key
-from solvent.runtime.pallets import balances, caps, proxy, tasks
+from solvent.runtime.pallets import balances, caps, proxy
 from solvent.runtime.parameters import TOKEN
-from tests.support.submitting import submit_task
 
 pytestmark = pytest.mark.extended
 TASK_FILE = """
@@ -35,8 +29,6 @@ def build():
     model = torch.nn.Linear(3, 1)
     return model, torch.nn.MSELoss(), torch.optim.SGD(model.parameters(), lr=0.1)
 """
-ONE_AUDIT = Request(audits=1)
-"""With it, the fees of that task's verifier decide its price limit, not those of its solver."""
 
 
 def read_free(me):
@@ -122,68 +114,7 @@ def test_the_quote_of_a_proxy_key_suffices_as_its_budget(me, bundle):
     key = ProxySeed(seed_of("//Submitter//proxy"), account_of(me.seed))
     adding = proxy.AddProxy(public_key(key), caps.SUBMITTER, 10 * TOKEN)
     assert me.client.submit_and_wait(me.seed, "proxy", adding).ok
-    run = Run.create(key, me.client, bundle, request=without_proxies(me))
-    assert run.quote.fees > Run.create(me.seed, me.client, bundle, request=without_proxies(me)).quote.fees
+    run = Run.create(key, me.client, bundle)
+    assert run.quote.fees > Run.create(me.seed, me.client, bundle).quote.fees
     run.start(run.quote.total)
     run.result()
-
-
-def without_proxies(me):
-    """`ONE_AUDIT` at a price limit that leaves out the fees of proxies."""
-    return replace(ONE_AUDIT, price_limit=default_price_limit(me.client))
-
-
-def read_limit(me, task_id):
-    return me.client.read(tasks.TASKS, task_id).spec.price_limit
-
-
-@pytest.mark.thorough
-def test_the_default_limit_covers_proxies_only_within_the_cap_and_the_balance(me, bundle):
-    def submit(payer, budget):
-        (entry,) = submit_task(payer, bundle, ONE_AUDIT, f"{Decimal(budget) / TOKEN:f}").journal.entries
-        return read_limit(me, entry.task)
-
-    def quote(request):
-        return Run.create(me.seed, me.client, bundle, request=request).quote
-
-    covering, plain = quote(ONE_AUDIT), quote(without_proxies(me))
-    covering_limit, plain_limit = (each.prices[0].offer.spec.price_limit for each in (covering, plain))
-    assert covering_limit > plain_limit
-    assert submit(me, quote(ONE_AUDIT).total) == covering_limit
-    assert submit(me, quote(without_proxies(me)).total) == plain_limit
-
-    just_enough = plain.prices[0].offer.estimate.escrow + LEFT_FOR_FEES
-    transfer = balances.Transfer(account_of(seed_of("//Newcomer")), just_enough)
-    assert me.client.submit_and_wait(me.seed, "balances", transfer).ok
-    with Submitter("//Newcomer", me.client) as newcomer:
-        assert submit(newcomer, 50 * TOKEN) == plain_limit
-
-
-@pytest.mark.thorough
-def test_a_budget_without_room_for_proxies_suffices_for_every_part_also_after_resuming(me, bundle):
-    quote = Run.create(me.seed, me.client, bundle, Parts(4), without_proxies(me)).quote
-    assert quote.total < Run.create(me.seed, me.client, bundle, Parts(4), ONE_AUDIT).quote.total
-    budget = f"{Decimal(quote.total) / TOKEN:f}"
-    name = solvent.submit(bundle, budget=budget, plan=Parts(4), request=ONE_AUDIT, account=me.seed, node=me.client).name
-    run = Run.open(name, me.seed, me.client)
-    run.result()
-    limits = [read_limit(me, entry.task) for entry in run.journal.entries]
-    assert limits == [price.offer.spec.price_limit for price in quote.prices]
-
-
-@pytest.mark.thorough
-def test_a_resumed_run_covers_proxies_until_its_budget_has_no_room_for_that(me, bundle):
-    plan = Parts(2)
-    plain = Run.create(me.seed, me.client, bundle, plan, without_proxies(me)).quote.prices
-    name = solvent.submit(bundle, budget=50, plan=plan, request=ONE_AUDIT, account=me.seed, node=me.client).name
-    run = Run.open(name, me.seed, me.client)
-    covering = run.quote.prices
-    for event in run.rounds():
-        if event.number == 2:
-            break
-    spent = run.journal.fees + sum(entry.max_cost for entry in run.journal.entries)
-    run.set_budget(f"{Decimal(spent + plain[3].escrow_and_fees) / TOKEN:f}")
-    run.result()
-    limits = [read_limit(me, entry.task) for entry in run.journal.entries]
-    assert limits == [price.offer.spec.price_limit for price in (*covering[:3], plain[3])]
-    assert covering[3].offer.spec.price_limit > limits[3]

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from solvent.runtime.pallets import balances, proofs, tasks, treasury, workers
+import pytest
+
+from solvent.runtime.codec import replace
+from solvent.runtime.pallets import balances, caps, proofs, proxy, tasks, treasury, workers
 from tests.runtime.market.market import (
     SOLVERS,
     SPEC,
     SUBMITTER,
+    TOKEN,
     Market,
     checked,
     init_program,
     job_gas,
     training_program,
 )
-from tests.support.chain import account
+from tests.support.chain import account, build_call
 
 
 def test_an_honest_task_settles_and_everyone_is_paid_to_the_unit() -> None:
@@ -105,17 +109,26 @@ def test_one_key_never_has_two_roles_on_a_task() -> None:
 
 def test_the_price_is_the_sixth_lowest_ask() -> None:
     market = Market(solvers=8)
-    market.author(*[(suri, workers.SetAsk("solver", 600_000, 8)) for suri in SOLVERS[:6]])
+    market.author(*[(suri, workers.SetAsk("solver", 900_000, 8)) for suri in SOLVERS[:6]])
     market.to_assigned()
-    assert market.record.price == 600_000
+    assert market.record.price == 900_000
     assert market.record.estimate.solver_fee > market.record.estimate.gas * market.record.price
 
 
-def test_a_tiny_task_pays_a_solver_for_its_calls_however_little_others_ask() -> None:
-    market = Market(solvers=8)
+@pytest.mark.parametrize("interval", [300, 5])
+def test_a_tiny_task_pays_for_the_calls_of_a_solvers_proxy_however_little_others_ask(interval: int) -> None:
+    market = Market(solvers=8, spec=replace(SPEC, checkpoint_interval=interval, price_limit=2_000_000))
     market.author(*[(suri, workers.SetAsk("solver", 1, 8)) for suri in SOLVERS[:8]])
     market.to_assigned()
     solver, task = market.solver, market.record
-    fees = market.submit(solver, tasks.Accept(market.task)).fee + market.submit(solver, market.registration()).fee
+    market.submit(solver, proxy.AddProxy(account("//Key"), caps.WORKER, 500 * TOKEN))
+    calls = (
+        tasks.Accept(market.task),
+        tasks.Heartbeat(market.task, 1, 0),
+        tasks.Heartbeat(market.task, SPEC.steps, 0),
+        tasks.AttachLosses(market.task, bytes(32)),
+        market.registration(),
+    )
+    fees = sum(market.submit("//Key", proxy.Proxied(account(solver), build_call(call))).fee for call in calls)
     assert 1 < task.price < task.spec.price_limit
     assert task.estimate.gas * task.price > fees

@@ -1,7 +1,6 @@
-"""The default price limit of a tiny task, at which a verifier that signs with a proxy key earns its fees.
+"""The price limit at which a tiny task pays for its workers' transactions, also if proxy keys sign them.
 
-The runtime's `least_limit` omits what a proxy adds to each call. Verifiers are paid the task's limit, so the client
-allows for it. A solver is paid the price of its draw, which the runtime sets.
+Verifiers are paid the task's limit. A solver is paid the price of its draw, which the runtime raises up to that limit.
 """
 
 from __future__ import annotations
@@ -9,24 +8,21 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from solvent.client import Client
-from solvent.extrinsics.balance_checks import LEFT_FOR_FEES
-from solvent.keys import account_of
-from solvent.runtime.crypto import public_key
 from solvent.runtime.market_parameters import MarketParameters
-from solvent.runtime.pallets import balances, caps, system, tasks
+from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.proofs.witness import inner_steps
 from solvent.runtime.pallets.tasks import Estimate, Options, TaskSpec
-from solvent.runtime.pallets.tasks.minimum_prices import CALL_BYTES, VERIFYING
+from solvent.runtime.pallets.tasks.minimum_prices import CALL_BYTES, compute_worker_fee, least_solver_price
 from solvent.runtime.pallets.tasks.pricing import count_audited, replayed_gas
 from solvent.runtime.pallets.tasks.programs import weigh_reading
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
-from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
-from solvent.runtime.parameters import PARTS
+from solvent.runtime.pallets.transaction_payment import MULTIPLIER
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.plan import StepPrograms
-from solvent.runtime.weights import CALLS, compute_extrinsic_weight
+from solvent.runtime.weights import CALLS
 
 HASH_BYTES = 32
+SAMPLED_AUDIT_CALLS = ("proofs.accept_audit", "proofs.submit_verdict", "proofs.open_witness")
 
 
 class _Call(NamedTuple):
@@ -36,16 +32,18 @@ class _Call(NamedTuple):
     weight: int
 
 
-def find_limit_for_proxies(
-    client: Client, steps: StepPrograms, spec: TaskSpec, estimate: Estimate, options: Options
+def find_lowest_limit(
+    client: Client, steps: StepPrograms, spec: TaskSpec, estimate: Estimate, options: Options, demands: int
 ) -> int:
-    """Return the lowest price limit at which each audit that a task may get pays for its calls through a proxy."""
+    """Return the lowest price limit at which a task's solver, and each audit that it may get, earn their calls' fees.
+
+    :param demands: what verifiers' demands can cost the solver, in nano-SOLV.
+    """
     network = client.read(system.PARAMETERS)
-    multiplier = max(client.read(MULTIPLIER), PARTS)  # one below 1 may rise before the audit
+    multiplier = client.read(MULTIPLIER)
 
     def price(call: _Call) -> int:
-        weight = compute_extrinsic_weight(call.length, call.weight + CALLS["proxy.proxy"])
-        return fee_at(network.fees, multiplier, call.length, weight)
+        return compute_worker_fee(network.fees, multiplier, call.length, call.weight)
 
     audit_fees = sum(map(price, _list_audit_calls(spec, options)))
     report_fee = price(_measure_report(steps.first, spec, network.market)) if spec.mode == tasks.TOLERANT else 0
@@ -60,7 +58,7 @@ def find_limit_for_proxies(
     by_cost = list(range(end - 1, 0, -1))
     if operations:
         by_cost.sort(key=lambda segment: operations[segment - 1])
-    limits = []
+    limits = [least_solver_price(spec, estimate, network.fees, multiplier, demands)]
     for segments in (fewest, most):
         gas = replayed_gas(spec, estimate, [*initialisation, *by_cost[:segments]], operations)
         limits.append(-(-(audit_fees + segments * report_fee) // gas))
@@ -70,7 +68,7 @@ def find_limit_for_proxies(
 def _list_audit_calls(spec: TaskSpec, options: Options) -> list[_Call]:
     """Return the calls of an audit that passes, without the reports of tolerant mode."""
     if not options.full_audit:
-        return [_Call(CALL_BYTES, CALLS[name]) for name in VERIFYING]
+        return [_Call(CALL_BYTES, CALLS[name]) for name in SAMPLED_AUDIT_CALLS]
     segments = tasks.segment_count(spec)
     checked = min(spec.audits + 1, segments)  # with the initialisation
     witness_hashes = len(inner_steps(spec.checkpoint_interval)) + segments.bit_length()  # its leaves and its path
@@ -91,16 +89,3 @@ def _measure_report(program: CheckedProgram, spec: TaskSpec, market: MarketParam
     weight += sum(weigh_reading(checked.summary) for checked in programs)
     weight += CALLS["tasks.program.tensor"] * len(program.state)
     return _Call(CALL_BYTES + roots * HASH_BYTES, weight)
-
-
-def read_spendable(client: Client, secret_key: bytes) -> int:
-    """Return what a key can pay for tasks: its account's free balance, within the key's cap if it is a proxy."""
-    account = account_of(secret_key)
-    spendable: int = (client.read(balances.ACCOUNTS, account) or balances.EMPTY).free - LEFT_FOR_FEES
-    if account == public_key(secret_key):
-        return spendable
-    for proxy in client.read(caps.PROXIES, account) or ():
-        if proxy.key == public_key(secret_key):
-            held = client.read(caps.HELD, (account, caps.budget_of(proxy))) or 0
-            spendable = min(spendable, proxy.cap - proxy.lost - held)
-    return spendable
