@@ -10,7 +10,7 @@ from pathlib import Path
 
 from solvent.cli.chains import has_database
 from solvent.cli.node.temporary_chains import list_temporary_chains
-from solvent.cli.worker_folders import WORKERS, list_worker_folders, locking
+from solvent.cli.worker_folders import WORKERS, is_worker_running, list_worker_folders
 from solvent.machine.directories import cache_path, data_path
 from solvent.machine.sizes import measure_files, measure_size
 from solvent.ml import training
@@ -117,10 +117,9 @@ def _describe_worker(folder: Path) -> Iterator[Stored]:
         sizes = [size for task_folder in with_final_state for size in measure_files(task_folder)]
         yield Stored(role, "final states", folder, len(sizes), sum(sizes), needed=0)
     if (folder / BLOBS).is_dir():
-        with locking(folder) as is_stopped:
-            unused = list_unused_downloads(folder, set(task_folders) - set(ended)) if is_stopped else []
-            sizes = measure_files(folder / BLOBS)
-            needed = sum(sizes) - sum(measure_size(path) for path in unused)
+        unused = [] if is_worker_running(folder) else list_unused_downloads(folder, set(task_folders) - set(ended))
+        sizes = measure_files(folder / BLOBS)
+        needed = sum(sizes) - sum(measure_size(path) for path in unused)
         yield Stored(role, "downloads", folder / BLOBS, len(sizes), sum(sizes), needed)
 
 
