@@ -125,8 +125,7 @@ class Request:
         metadata=task_option(
             Count(),
             help="The gas price that you offer, in nano-SOLV. Most tasks pay at most that, but a tiny task's is raised "
-            "towards its workers' transaction fees. "
-            "The default also covers a verifier's proxy key, if the budget allows.",
+            "to cover its workers' transaction fees.",
             shown_default=(DEFAULT_PRICE_LIMIT, f"the market price, at most {DEFAULT_PRICE_LIMIT}"),
         ),
     )

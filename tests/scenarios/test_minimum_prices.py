@@ -25,9 +25,10 @@ WORKERS = ("//Solver", "//Verifier")
         TINY,
         TINY._replace(audits=1),
         TINY._replace(full_audit=True, segments=40, audits=6),
+        TINY._replace(full_audit=True, segments=62, audits=60, interval=40),
         TINY._replace(mode=tasks.TOLERANT),
     ],
-    ids=["sampled", "one segment", "full", "tolerant"],
+    ids=["sampled", "one segment", "full", "many witnesses", "tolerant"],
 )
 def test_workers_with_proxy_keys_earn_their_fees(terms: TaskTerms) -> None:
     people = dict.fromkeys((SUBMITTER, *WORKERS), 100_000 * TOKEN)

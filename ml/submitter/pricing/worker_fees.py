@@ -21,7 +21,10 @@ from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.plan import StepPrograms
 from solvent.runtime.weights import CALLS
 
-HASH_BYTES = 32
+HASH_BYTES = 34
+"""The length of an encoded hash."""
+FIGURE_BYTES = 4
+"""The length of a report's figure. It has at most one for each root, and a few more."""
 SAMPLED_AUDIT_CALLS = ("proofs.accept_audit", "proofs.submit_verdict", "proofs.open_witness")
 
 
@@ -71,7 +74,8 @@ def _list_audit_calls(spec: TaskSpec, options: Options) -> list[_Call]:
         return [_Call(CALL_BYTES, CALLS[name]) for name in SAMPLED_AUDIT_CALLS]
     segments = tasks.segment_count(spec)
     checked = min(spec.audits + 1, segments)  # with the initialisation
-    witness_hashes = len(inner_steps(spec.checkpoint_interval)) + segments.bit_length()  # its leaves and its path
+    # A witness has its leaves and its path. Its framing is shorter than one more hash.
+    witness_hashes = len(inner_steps(spec.checkpoint_interval)) + segments.bit_length() + 1
     opening_weight = CALLS["proofs.open_sample"] + checked * CALLS["proofs.open_sample.segment"]
     return [
         _Call(CALL_BYTES, CALLS["proofs.accept_audit"]),
@@ -88,4 +92,4 @@ def _measure_report(program: CheckedProgram, spec: TaskSpec, market: MarketParam
     programs = (program, *(derived.checked if derived else ()))
     weight += sum(weigh_reading(checked.summary) for checked in programs)
     weight += CALLS["tasks.program.tensor"] * len(program.state)
-    return _Call(CALL_BYTES + roots * HASH_BYTES, weight)
+    return _Call(CALL_BYTES + roots * (HASH_BYTES + FIGURE_BYTES), weight)

@@ -16,8 +16,8 @@ SOLVING = ("tasks.accept", "tasks.heartbeat", "tasks.heartbeat", "tasks.attach_l
 """A solver's calls before it registers its proof. Heartbeats after the first and before the last step are optional."""
 CALL_BYTES = 1000
 """The most bytes of a worker's call without its lists, signature and proxy included."""
-CHECKPOINT_BYTES = 32 + 8
-"""What each checkpoint adds to a proof: its root, and its magnitude in tolerant mode."""
+CHECKPOINT_BYTES = 48
+"""What counts for each checkpoint of a proof. Its root and magnitude take 39. The rest pays for optional heartbeats."""
 
 
 def least_solver_price(spec: TaskSpec, estimate: Estimate, prices: FeeParameters, multiplier: int, demands: int) -> int:
