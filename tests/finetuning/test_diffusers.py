@@ -21,10 +21,14 @@ from solvent.ml.capture.validate.constant_rng import ConstantRandomNumbers, with
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import run_locally
 from solvent.runtime.codec import encode, replace
+from solvent.runtime.crypto import to_ss58
 from solvent.runtime.vm.check import decode_program
 from tests.finetuning import tiny
+from tests.solvent.certificates.chains import SOLVER, VERIFIER
 from tests.solvent.certificates.verifying import verify
+from tests.support.chain import account
 from tests.support.notebook import Notebook
+from tests.support.terminals import ROOT, blocks
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("library_warnings")]
 SNR_GAMMA = 5.0
@@ -103,3 +107,19 @@ def test_a_lora_agrees_at_the_tasks_own_draws_and_verifies(
     assert "agrees with PyTorch's" in "".join(capsys.readouterr())
     assert all(parameter.any() for name, parameter in model.named_parameters() if "lora_B" in name)
     assert verify(notebook.site, tmp_path / "model")["verdict"] == "verified"
+
+
+@pytest.mark.thorough
+def test_the_guides_module_trains_as_a_private_task(notebook: Notebook) -> None:
+    [listing] = [block for block in blocks(ROOT / "docs/guides/hugging-face.md", "python") if "Denoising" in block]
+    names: dict[str, Any] = {"__name__": __name__, "nn": nn, "torch": torch}
+    exec(compile(listing, "hugging-face.md", "exec", dont_inherit=True), names)
+    parts, optimizer, data = build("epsilon")
+    model = names["Denoising"](parts.unet, parts.scheduler)
+    schedule = parts.scheduler.alphas_cumprod.clone()
+    request = solvent.Request(price_limit=10, readers=(to_ss58(account(SOLVER)), to_ss58(account(VERIFIER))))
+
+    solvent.train(model, None, optimizer, data, batch_size=4, steps=2, **notebook.terms | {"request": request})
+
+    assert all(parameter.any() for name, parameter in model.named_parameters() if "lora_B" in name)
+    assert torch.equal(parts.scheduler.alphas_cumprod, schedule), "the script can still sample with its scheduler"
