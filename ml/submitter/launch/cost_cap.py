@@ -50,8 +50,8 @@ def choose_limit(run: Run, budget: int | None, maximum: int) -> int:
     if budget is None:
         return round_budget(maximum + estimate_reserve(run, run.quote))
     if maximum > budget:
-        fees = explain_fees(run.quote.fees, maximum)
-        advice = f"allow more. {fees}".removesuffix(".") if fees else "allow more, or train for fewer updates"
+        cause = explain_fees(run.quote.fees, maximum) or _explain_model_fees(run.quote.model_fees, maximum)
+        advice = f"allow more. {cause}".removesuffix(".") if cause else "allow more, or train for fewer updates"
         raise BudgetExceeded(
             f"it may cost {show_amount(maximum, 'up')} with transaction fees, more than `budget` "
             f"{format_amount(budget)}: {advice}"
@@ -107,6 +107,16 @@ def explain_fees(fees: int, maximum: int) -> str:
     return (
         f"Up to {show_amount(fees, 'up')} of the price are fees for sending each task's compiled model and uploads, "
         "whatever it then computes."
+    )
+
+
+def _explain_model_fees(model_fees: int, maximum: int) -> str:
+    """Say what the ``model_fees`` of a quote pay for, if they are most of its ``maximum``; otherwise return nothing."""
+    if 2 * model_fees <= maximum:
+        return ""
+    return (
+        f"Up to {show_amount(model_fees, 'up')} of the price are for storing the trained weights and the optimizer's "
+        "state, however few the updates. The unused part is refunded."
     )
 
 

@@ -1,14 +1,15 @@
-"""A quote says why its price limit is not the one that the user gave."""
+"""A quote says why its price limit is not the one that the user gave, and what its escrow is for."""
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import cast
 
 import pytest
 
 from solvent.bench.market.harness.tasks import TaskTerms, build_task
-from solvent.cli.task.report import describe_price
+from solvent.cli.task.report import _print_fees, describe_price
 from solvent.client import Client
 from solvent.ml.submitter.pricing.offer import Offer, make_offer
 from solvent.ml.submitter.request import Request
@@ -46,3 +47,12 @@ def test_a_raised_price_limit_is_reported_with_both_values_and_its_reason(
 def test_a_sufficient_price_limit_is_not_reported_as_raised(tmp_path: Path) -> None:
     offer = price_one_step(tmp_path, Request(price_limit=10**9))
     assert describe_price(offer) == "The --price-limit of 1,000,000,000 is above the market's price of 1."
+
+
+def test_the_table_of_fees_adds_up_to_the_escrow(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    offer = price_one_step(tmp_path, Request())
+    _print_fees(offer, is_private=False, shows_gas=False)
+    table = capsys.readouterr().out
+    *fees, escrow = (float(amount.replace(",", "")) for amount in re.findall(r"([\d,.]+) SOLV", table))
+    assert "storing the trained model" in table
+    assert sum(fees) == pytest.approx(escrow, rel=1e-3)

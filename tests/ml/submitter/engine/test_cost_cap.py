@@ -118,3 +118,14 @@ def test_the_quote_of_a_proxy_key_suffices_as_its_budget(me, bundle):
     assert run.quote.fees > Run.create(me.seed, me.client, bundle).quote.fees
     run.start(run.quote.total)
     run.result()
+
+
+@pytest.mark.thorough
+def test_a_refusal_says_if_the_price_is_mostly_for_storing_the_model(me):
+    model = torch.nn.Linear(2048, 2048)
+    data = torch.ones(2, 2048), torch.ones(2, 2048)
+    objects = model, torch.nn.MSELoss(), torch.optim.Adam(model.parameters()), data
+    with pytest.raises(BudgetExceeded, match="for storing the trained weights") as refusal:
+        solvent.train(*objects, steps=1, batch_size=1, budget=0.001)
+    gibibytes = 3 * 4 * 2048 * 2049 / 2**30
+    assert 10 < float(re.search(r"Up to ([\d.]+) SOLV", str(refusal.value))[1]) / gibibytes < 12
