@@ -40,7 +40,7 @@ trainer = Trainer(
     train_dataset=images["train"].with_transform(lambda rows: prepare(rows, augment)),
     eval_dataset=images["test"].with_transform(prepare),
 )
-solvent.train(trainer, budget=10)  # was: trainer.train()
+solvent.train(trainer, budget=30)  # was: trainer.train()
 held_out = trainer.evaluate()["eval_loss"]
 print(f"held-out loss: {held_out:.4f}")
 trainer.save_model()

@@ -31,7 +31,7 @@ trainer = Trainer(
     train_dataset=texts["train"],
     eval_dataset=texts["test"],
 )
-solvent.train(trainer, budget=10)  # was: trainer.train()
+solvent.train(trainer, budget=30)  # was: trainer.train()
 set_seed(0)  # the held-out texts are masked at random too
 held_out = trainer.evaluate()["eval_loss"]
 print(f"held-out loss: {held_out:.4f}")

@@ -24,7 +24,7 @@ trainer = Trainer(
     eval_dataset=texts["test"],
     processing_class=tokenizer,
 )
-solvent.train(trainer, budget=10)  # was: trainer.train()
+solvent.train(trainer, budget=30)  # was: trainer.train()
 held_out = trainer.evaluate()["eval_loss"]
 print(f"held-out loss: {held_out:.4f}")
 trainer.save_model()
