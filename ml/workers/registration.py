@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from solvent.amounts import format_amount
@@ -10,6 +10,7 @@ from solvent.errors import ExtrinsicExpired, InsufficientBalance, SubmissionRefu
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.extrinsics.default_bonds import choose_default_bond
 from solvent.ml.exact.speed import promise_speed
+from solvent.ml.workers.admission.resting import list_resting, list_unstaked
 from solvent.ml.workers.outage.finishing import is_finishing
 from solvent.ml.workers.resources.compute import Supply
 from solvent.ml.workers.resources.limits import UNLIKELY_REACHED, Limits
@@ -19,7 +20,7 @@ from solvent.ml.workers.service.renewal import renew_when_due
 from solvent.ml.workers.service.session import CallFailed, Chain, HasLeft, Session
 from solvent.proxies import find_proxy
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import proofs, system, tasks, workers
+from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.tasks.speed import speed_in_gas, speed_in_operations
@@ -88,6 +89,11 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     if is_ended or not offer.capacity:
         if record is None or not _list_jobs(session, record):
             raise HasLeft(f"{session.address} has no open task as a {role}, and takes no new ones")
+        if list_resting(session, role).issuperset(_list_jobs(session, record)):
+            raise HasLeft(
+                f"{session.address} takes no new tasks as a {role}. Its open ones lock no stake, and may never end: "
+                "it is paid for those that settle, unless a challenge goes unanswered"
+            )
         if not record.capacity:
             return record
 
@@ -347,31 +353,36 @@ def require_registrable(chain: Chain, role: str, offer: Offer) -> None:
         raise OfferNotPossible(f"{full}: a --bond above {format_amount(min(idle_bonds))} gets one")
 
 
-def refresh_registration(session: Session, role: str, offer: Offer) -> tuple[bytes, ...]:
-    """Ensure the registration, and return the current tasks. Their reservations stay, and ended tasks are logged with
-    their earnings."""
+def refresh_registration(
+    session: Session, role: str, offer: Offer, has_work: Callable[[bytes], bool] = lambda task: False
+) -> tuple[bytes, ...]:
+    """Ensure the registration, and return the current tasks, but a resting one only if the worker ``has_work`` in it.
+    Their reservations stay, and ended tasks are logged with their earnings."""
     _watch_cap(session)
     renew_when_due(session, role)  # first, since the calls below may be outbid or unaffordable
     try:
         record = _register_or_continue(session, role, offer)
     except HasLeft:
-        for task_id in session.metrics.note_jobs(()):
+        for task_id in session.metrics.note_jobs(list_unstaked(session, role)):
             report_end(session, task_id)
         raise
     session.metrics.record = record
     jobs = _list_jobs(session, record)
     session.prefetch(tasks.TASKS, jobs)
     session.prefetch(workers.LOCKS, ((session.account, task_id) for task_id in jobs))
-    session.hold(jobs)
+    resting = list_resting(session, role)
+    active = tuple(task_id for task_id in jobs if task_id not in resting or has_work(task_id))
+    held = session.reservations.held
+    session.hold([task_id for task_id in active if task_id in record.jobs or task_id in held])  # others must `wake`
     for task_id in session.metrics.note_jobs(jobs):
         report_end(session, task_id)
-    return jobs
+    return active
 
 
 def _list_jobs(session: Session, record: Worker) -> tuple[bytes, ...]:
     """Return a worker's open tasks. One that has waited a week for verifiers locks no stake, but pays only if its
     claims are still defended."""
-    return (*record.jobs, *(session.chain.read(proofs.UNSTAKED, (session.account, record.role)) or ()))
+    return (*record.jobs, *list_unstaked(session, record.role))
 
 
 def _register_or_continue(session: Session, role: str, offer: Offer) -> Worker:

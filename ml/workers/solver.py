@@ -30,6 +30,7 @@ from solvent.ml.training.checkpoints.store import Manifest, encode_manifest
 from solvent.ml.training.proof import Blobs, checkpoint_steps, upload_manifest, upload_proof
 from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.workers.admission.declining import prepare_or_decline
+from solvent.ml.workers.admission.resting import list_unstaked, wake
 from solvent.ml.workers.admission.resuming import readmit, reserve_disputes
 from solvent.ml.workers.admission.upload_room import require_upload_room
 from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
@@ -136,12 +137,14 @@ class Solver(HasStrategy):
         self.session.prefetch(proofs.PROOFS, proved)
 
         planned = plan_jobs(self.session, own_tasks, self._list_duties, self._perform)
-        self._serve_states([task_id for task_id in proved if task_id in self._admitted])
+        admitted = [task_id for task_id in proved if task_id in self._admitted]
+        self._serve_states([*admitted, *filter(self._serves_resting, list_unstaked(self.session, ROLE))])
         return start_jobs(self.session.jobs, planned)
 
     def _list_duties(self, entry: TaskEntry) -> Iterator[Duty]:
         """Reserve room for a task that this worker owes, and yield its duties."""
         task = entry.task
+        wake(self.session, ROLE, entry)
         self.session.metrics.duties[entry.id] = FINED_FOR.get(task.status, "")
         self.session.metrics.compute_deadlines[entry.id] = task.deadline if task.status == TRAINING else 0
         if task.status != ASSIGNED and task.status in LIVE:
@@ -188,6 +191,12 @@ class Solver(HasStrategy):
     def _serve_states(self, task_ids: list[bytes]) -> None:
         """Upload the states of these tasks that somebody asks for."""
         self.uploader.upload_requested(task_ids)
+
+    def _serves_resting(self, task_id: bytes) -> bool:
+        """Return whether a task rests, and has files that a later verifier may ask for."""
+        if task_id in self._admitted or not (self.session.folder / task_id.hex()).exists():
+            return False
+        return not self.states_url or self._serves_folder(task_id)  # nothing is decrypted into a served folder
 
     def leave(self) -> None:
         """Take no new tasks. The current ones resume when the worker restarts."""

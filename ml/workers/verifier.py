@@ -14,6 +14,7 @@ from functools import partial
 
 from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.admission.demand_costs import are_demands_too_expensive
+from solvent.ml.workers.admission.resting import wake
 from solvent.ml.workers.admission.resuming import reserve_disputes
 from solvent.ml.workers.audit.replaying import ReplayedStates
 from solvent.ml.workers.audit.withheld_checkpoints import (
@@ -93,13 +94,15 @@ class Verifier(HasStrategy):
         self._assignments = Assignments()
         self._urgent: set[bytes] = set()
         """The tasks in which other replays must give way (`_is_urgent`)."""
+        self._too_large: set[bytes] = set()
+        """The tasks without a stake whose open share did not fit on the disk. They rest."""
         self.strategy = strategy
         session.reservations.unload = self._unload
 
     def turn(self) -> bool:
         """Begin what is due for each of this worker's audits and profiles."""
         block = self.session.chain.head().number
-        task_ids = refresh_registration(self.session, ROLE, self.offer)
+        task_ids = refresh_registration(self.session, ROLE, self.offer, self._wants_share)
         read = self.session.chain.read
         own_tasks: dict[bytes, Task] = {task_id: task for task_id in task_ids if (task := read(tasks.TASKS, task_id))}
         self._forget(self._attempts.update(own_tasks))
@@ -111,6 +114,7 @@ class Verifier(HasStrategy):
 
     def _list_duties(self, entry: TaskEntry) -> Iterator[Duty]:
         """Reserve room for a profile or an audit that this worker owes, and yield its duties."""
+        wake(self.session, ROLE, entry)
         profile = self.session.chain.read(profiles.PROFILES, profiles.ProfileKey(entry.id, self.session.account))
         if profile is not None:
             if profile.status in AT_WORK and profile.status != profiles.DRAWN:
@@ -386,17 +390,25 @@ class Verifier(HasStrategy):
     def _roots(self, proved: ProvedTask, segments: Sequence[int]) -> Sequence[bytes]:
         return self.auditor.roots(proved, segments)
 
-    def _take_share(self, task_id: bytes, task: Task, audit: Audit) -> bool:
-        """Take over a share of a full audit for which no verifier was found, if bond, terms and disk allow it."""
+    def _wants_share(self, task_id: bytes) -> bool:
+        """Return whether a resting task should wake, so that this verifier can take a share of its full audit."""
+        task = self.session.chain.read(tasks.TASKS, task_id)
+        audit = self._read_audit(task_id)
+        if task is None or audit is None or task_id in self._too_large:
+            return False
+        return bool(self._find_share(task_id, task, audit))
+
+    def _find_share(self, task_id: bytes, task: Task, audit: Audit) -> Sequence[int]:
+        """Return the segments of a share for which no verifier was found, if bond and terms allow taking it."""
         read = self.session.chain.read
         account = self.session.account
         board: Board | None = read(proofs.AUDITS, task_id)
         if board is None or not proofs.is_share_offered(board) or not read_options(self.session, task_id).full_audit:
-            return False
+            return ()
         shares = proofs.list_open_shares(task.spec, board)
         audit_index = proofs.find_audit(board, account) or 0
         if not shares or read(ROUNDS, RoundKey(task_id, board.attempt, audit_index)) is not None:
-            return False
+            return ()
         worker = read(workers.WORKERS, (account, ROLE))
         lock = read(workers.LOCKS, (account, task_id))
         staked = lock.amount if lock else 0  # after a week it has none, and locks that of every share again
@@ -404,18 +416,28 @@ class Verifier(HasStrategy):
         extra_stake = stake - staked
         max_stake = self.offer.max_stake
         if worker.bond - worker.locked < extra_stake:
-            return False
+            return ()
         if max_stake is not None and stake > max_stake:
+            return ()
+        return shares[0]
+
+    def _take_share(self, task_id: bytes, task: Task, audit: Audit) -> bool:
+        """Take over an open share of a full audit, if the disk allows it."""
+        share = self._find_share(task_id, task, audit)
+        if not share:
             return False
-        segment_count = len(audit.required) + len(shares[0])
+        account = self.session.account
+        segment_count = len(audit.required) + len(share)
         try:
             self.auditor.reserve_states(task_id, task.spec, least=segment_count)
         except TaskRefused:
+            if self.session.chain.read(workers.LOCKS, (account, task_id)) is None:
+                self._too_large.add(task_id)
             return False
         forcing = forcing_secret(self.session, task_id, task.attempt, segment_count)
         self.session.call("proofs", proofs.TakeShare(task_id, proofs.forcing_commitment(forcing, account, task_id)))
         self._drawn.pop(task_id, None)
-        self.session.log.event("share_taken", task=task_id.hex(), segments=list(shares[0]))
+        self.session.log.event("share_taken", task=task_id.hex(), segments=list(share))
         return True
 
     def _choose_witness(self, witness: Witness, audit: Audit) -> bytes:

@@ -7,15 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from solvent.bench.market.harness.tasks import TaskTerms
 from solvent.ml.workers.outage.finishing import ask_to_finish
 from solvent.ml.workers.outage.obligations import list_obligations
-from solvent.ml.workers.registration import refresh_registration
 from solvent.ml.workers.service.session import HasLeft
-from solvent.runtime.pallets import balances, proofs, workers
+from solvent.runtime.pallets import balances, workers
 from solvent.runtime.parameters import TOKEN
-from tests.runtime.pallets.blobs import preset_markets
-from tests.runtime.pallets.blobs.preset_markets import playing
 from tests.scenarios.market import SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account
@@ -105,15 +101,3 @@ def test_a_worker_that_is_told_to_finish_stops_with_nothing_open(tmp_path: Path,
         assert (record.capacity, record.completed, record.slashed) == (0, 1, 0)
         assert record.bond
         assert dict(worker.session.log.recent)["task_over"]["earned"]
-
-
-def test_a_solver_that_is_told_to_finish_stays_for_a_task_that_no_longer_locks_its_stake() -> None:
-    with playing("testnet", disputes={"clock_blocks": 700}, market={"verifier_search_blocks": 100}) as market:
-        solver = market.workers[preset_markets.SOLVER]
-        task = market.submit(preset_markets.SUBMITTER, TaskTerms())
-        market.run_to_status(task, "training")
-        market.leave(preset_markets.VERIFIER)
-        market.run(lambda: proofs.UNSTAKED.contains(market.state, (solver.session.account, "solver")))
-        ask_to_finish(solver.session.folder)
-        market.step([(preset_markets.SOLVER, workers.SetAsk("solver", solver.offer.price, 0))])
-        assert refresh_registration(solver.session, "solver", solver.offer) == (task,)

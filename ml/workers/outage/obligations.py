@@ -47,11 +47,21 @@ class Obligation:
     """Of the job's stake. A job loses that once, however many obligations it misses."""
     bond: int = 0
     """The bond of a dispute, challenge or bet."""
+    is_resting: bool = False
+    """Whether its task locks no stake, is not contested, and may never end."""
 
 
 def list_obligations(state: State, account: bytes) -> list[Obligation]:
     """Return an account's obligations in all its roles, the nearest deadline first."""
     return sorted(_Reader(state, account).list_all(), key=lambda obligation: obligation.deadline)
+
+
+def is_contested(task: Task | None, board: Board | None) -> bool:
+    """Return whether a challenge, dispute, demand or accusation is open in a task."""
+    if task is None or board is None:
+        return False
+    is_accused = any(audit.status == AuditStatus.ACCUSING for audit in board.audits)
+    return task.status == TaskStatus.DISPUTED or bool(board.commitments) or is_accused
 
 
 class _Reader:
@@ -86,7 +96,13 @@ class _Reader:
         yield from self._list_bets()
 
     def _oblige(self, task_id: bytes, duty: str, deadline: int, stake: int = 0, bond: int = 0) -> Obligation:
-        return Obligation(task_id, self._roles.get(task_id, WHISTLEBLOWER), duty, deadline, stake, bond)
+        role = self._roles.get(task_id, WHISTLEBLOWER)
+        return Obligation(task_id, role, duty, deadline, stake, bond, not bond and self._is_resting(task_id, role))
+
+    def _is_resting(self, task_id: bytes, role: str) -> bool:
+        if task_id not in (proofs.UNSTAKED.get(self._state, (self._account, role)) or ()):
+            return False
+        return not is_contested(tasks.TASKS.get(self._state, task_id), proofs.AUDITS.get(self._state, task_id))
 
     def _stake(self, task_id: bytes) -> int:
         return workers.locked(self._state, self._account, task_id)

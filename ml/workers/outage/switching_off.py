@@ -42,8 +42,8 @@ class Outlook:
 
     @property
     def is_safe(self) -> bool:
-        """Whether nothing is open. The asks must still be paused, which stopping a worker does."""
-        return not self.obligations and not self.is_stale
+        """Whether nothing is open but resting tasks. The asks must still be paused, which stopping a worker does."""
+        return all(obligation.is_resting for obligation in self.obligations) and not self.is_stale
 
     @property
     def at_stake(self) -> int:
@@ -96,7 +96,13 @@ class Outlook:
                 yield "No job, dispute or bet is open, so it is safe to switch off once no ask is open either."
             else:
                 yield f"It is safe to switch off {subject}: no job, dispute or bet is open."
-        if self.obligations:
+        if self.obligations and self.is_safe:
+            once = " once no ask is open" if self.open_asks else ""
+            yield (
+                f"No stake is at risk, so it is safe to switch off {subject}{once}. The tasks below have waited over a "
+                "week for verifiers, and may never end. A challenge that goes unanswered can cost their pay."
+            )
+        elif self.obligations:
             first = self.obligations[0]
             must = f"The machine must be {'on' if self._is_due(first) else 'back'} {self._when(first)}"
             loss = f"up to {show_amount(self.at_stake, 'up')}, and " if self.at_stake else ""

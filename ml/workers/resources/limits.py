@@ -1,8 +1,9 @@
 """A worker's memory and disk limits, and the reservations that it makes before it accepts a task.
 
 A task's *needs* follow from its spec and programs, before anything is downloaded. A worker holds a reservation for
-every task from acceptance until the task ends, so their sum never exceeds the limits. If the disk is full, what ended
-tasks have left (`solvent.ml.workers.service.retention`) is deleted early, oldest first.
+every task from acceptance until the task ends or rests (`solvent.ml.workers.admission.resting`), so their sum never
+exceeds the limits. If the disk is full, what ended tasks have left (`solvent.ml.workers.service.retention`) is deleted
+early, oldest first, and then the files of resting ones.
 
 Otherwise one cheap task could take all of a verifier's memory until it settles, and keep it from auditing others. So an
 audit that stakes more than the idle ones together has them *spilled*: from then on their arrays are files on disk. They
@@ -181,7 +182,7 @@ class Reservations:
                 limit = self._total_memory if need.memory <= self.limits.memory else self.limits.memory
                 if taken + need.memory > limit:
                     raise NoRoom("memory", need.memory, taken, limit, len(self._needs))
-                self._make_room(need)
+                self._make_room(need, task_id)
             self._needs[task_id] = need
             self.held.add(task_id)
 
@@ -332,12 +333,13 @@ class Reservations:
             elif len(path.name) == 64:
                 yield path
 
-    def _make_room(self, need: Need) -> None:
-        """Delete what is left of tasks that are over, the oldest first, until the reservations fit."""
+    def _make_room(self, need: Need, owner: bytes = b"") -> None:
+        """Delete the files of tasks that are over, the oldest first, and then those of other tasks without a stake,
+        until the reservations fit. The files that its ``owner`` has already are part of the ``need``."""
         reserved = sum(reservation.disk for reservation in self._needs.values())
         kept = {root.hex() for reservation in (need, *self._needs.values()) for root in reservation.blobs}
-        unreserved = {task_id.hex() for task_id in self.held if task_id not in self._needs}
-        counted = {task_id.hex() for task_id in self._needs}
+        unreserved = {task_id.hex() for task_id in self.held if task_id not in self._needs and task_id != owner}
+        counted = {task_id.hex() for task_id in (*self._needs, owner)}
         idle: list[tuple[float, Path, int]] = []
         for path in self._entries():
             if path.name in unreserved:
@@ -354,11 +356,13 @@ class Reservations:
         excess = reserved + need.disk + sum(size for _, _, size in idle) - limit
         if excess <= 0:
             return
+        open_folders = [folder for folder in list_task_folders(self.folder) if read_end_time(folder) is None]
+        of_open_tasks = {folder.name for folder in open_folders} | (list_used_downloads(open_folders) or set())
         at_stake = self._list_at_stake()
         reserved += sum(size for _, path, size in idle if path.name in at_stake)
         if reserved + need.disk > limit:
             raise NoRoom("disk", need.disk, reserved, limit, len(self.held), cause)
-        for _, path, size in sorted(idle):
+        for _, path, size in sorted(idle, key=lambda entry: (entry[1].name in of_open_tasks, entry)):
             if excess > 0 and path.name not in at_stake:
                 _delete(path)
                 excess -= size

@@ -1,0 +1,108 @@
+"""Shipped workers with a task that has waited a week for verifiers, and may never end."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from solvent.bench.market.harness.pallets import PalletMarket
+from solvent.bench.market.harness.tasks import TaskTerms
+from solvent.ml.workers.outage.finishing import ask_to_finish
+from solvent.ml.workers.outage.switching_off import build_outlook
+from solvent.ml.workers.registration import refresh_registration
+from solvent.ml.workers.resources.limits import Limits, Need
+from solvent.ml.workers.service.session import HasLeft
+from solvent.runtime.pallets import disputes, proofs, tasks, workers
+from tests.runtime.pallets.blobs.preset_markets import SOLVER, STRANGER, SUBMITTER, VERIFIER, playing
+from tests.support.chain import account
+
+pytestmark = pytest.mark.extended
+ROLES = {SOLVER: workers.SOLVER, VERIFIER: workers.VERIFIER}
+TERMS = TaskTerms(segments=2, audits=1)
+ROOM = Limits(2**30, 2**28)
+
+
+@contextmanager
+def resting(readers: tuple[str, ...] = ()) -> Iterator[tuple[PalletMarket, bytes]]:
+    """Yield a market, and a task that one verifier has passed and whose second verifier has left."""
+    with playing("testnet", disputes={"clock_blocks": 700}, market={"verifier_search_blocks": 100}) as market:
+        market.verifier(STRANGER)
+        market.play(lambda: False, 4)
+        task = market.submit(SUBMITTER, TERMS._replace(verifiers=2, readers=readers))
+        market.run_to_status(task, "training")
+        market.leave(STRANGER)
+        market.run(lambda: all(proofs.UNSTAKED.contains(market.state, (account(name), ROLES[name])) for name in ROLES))
+        market.play(lambda: False, 4)
+        yield market, task
+
+
+def list_paid(market: PalletMarket, task: bytes) -> set[str]:
+    record = market.run_until(task, "settled")
+    assert (record.attempt, record.slashes) == (1, ())
+    return {name for name in ROLES if any(payment.account == account(name) for payment in record.payments)}
+
+
+def test_workers_with_room_for_one_task_take_another_and_are_paid_for_both() -> None:
+    with resting() as (market, task):
+        footprints = tasks.FOOTPRINTS.get(market.state, task)
+        for name, role in ROLES.items():
+            market.restart(name, Limits(footprints.of(role).memory * 3 // 2, ROOM.disk))
+        other = market.submit(SUBMITTER, TERMS._replace(salt=1))
+        market.run_until(other, "settled", blocks=2000)
+        assert list_paid(market, other) == set(ROLES)
+        assert not any("spilled" in dict(market.workers[name].session.log.recent) for name in ROLES)
+        market.verifier(STRANGER)
+        assert list_paid(market, task) == set(ROLES)
+
+
+@pytest.mark.parametrize("readers", [(), (SOLVER, VERIFIER, STRANGER)], ids=["public", "private"])
+def test_its_files_give_way_and_return_only_for_a_demand(readers: tuple[str, ...]) -> None:
+    with resting(readers) as (market, task):
+        market.restart(SOLVER, ROOM)
+        market.play(lambda: False, 4)
+        session = market.workers[SOLVER].session
+        folder = session.folder / task.hex()
+        assert list(folder.glob("*.safetensors"))
+        session.reservations.admit(bytes(32), Need(ROOM.memory, ROOM.disk))
+        market.restart(SOLVER, loses_blobs=True)
+        market.play(lambda: False, 50)
+        assert not folder.exists()
+
+        (sent, *_) = market.step([(SUBMITTER, disputes.DemandState(task, 2, b""))])
+        assert sent.ok, sent.error
+        assert not build_outlook(market.state, account(SOLVER), 0).is_safe
+        market.run(lambda: market.task(task).status != "disputed")
+        market.play(lambda: False, 4)
+        assert not market.workers[SOLVER].session.reservations.reserved_memory()
+        market.verifier(STRANGER)
+        assert list_paid(market, task) == set(ROLES)
+
+
+def test_finishing_and_switching_off_do_not_wait_for_it() -> None:
+    with resting() as (market, _):
+        for name, role in ROLES.items():
+            outlook = build_outlook(market.state, account(name), 0)
+            assert outlook.is_safe
+            assert "can cost their pay" in next(outlook.describe())
+            worker = market.workers[name]
+            market.set_conduct(name, offline=True)
+            ask_to_finish(worker.session.folder)
+            market.step([(name, workers.SetAsk(role, worker.offer.price, 0))])
+            with pytest.raises(HasLeft):
+                refresh_registration(worker.session, role, worker.offer)
+
+
+def test_a_verifier_wakes_to_take_the_open_share_of_a_full_audit() -> None:
+    with playing("testnet", disputes={"clock_blocks": 700}, market={"verifier_search_blocks": 100}) as market:
+        market.verifier(STRANGER)
+        market.play(lambda: False, 4)
+        task = market.submit(SUBMITTER, TaskTerms(segments=4, verifiers=2, full_audit=True))
+        market.run_to_status(task, "training")
+        market.leave(STRANGER)
+        market.set_conduct(VERIFIER, filter=lambda _, call: None if isinstance(call, proofs.TakeShare) else call)
+        market.run(lambda: proofs.UNSTAKED.contains(market.state, (account(VERIFIER), workers.VERIFIER)))
+        market.set_conduct(VERIFIER, filter=lambda _, call: call)
+        market.restart(VERIFIER)
+        assert list_paid(market, task) == set(ROLES)
