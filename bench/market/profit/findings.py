@@ -22,9 +22,10 @@ forks.
 
 `presence_checks` has the tests of lapses, renewals and replacements, which every game gets.
 
-Three findings are known: the fees of bets against verifiers that then fall silent, the fee for cancelling a task whose
-solver was just drawn, and a replaced verifier that has over a week for a move in a second dispute. Each kind of finding
-is reported once for each cause, so the first can hide later ones.
+Four findings are known: the fees of bets against verifiers that then fall silent, the fee for cancelling a task whose
+solver was just drawn, a replaced verifier that has over a week for a move in a second dispute, and the unpaid audit of
+a task whose submitter keeps it from settling. Each kind of finding is reported once for each cause, so the first can
+hide later ones.
 """
 
 from __future__ import annotations
