@@ -10,7 +10,7 @@ from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.launch.cost_cap import choose_limit
 from solvent.runtime.parameters import TOKEN
 
-RUN = SimpleNamespace(quote=SimpleNamespace(fees=TOKEN // 10))
+RUN = SimpleNamespace(quote=SimpleNamespace(fees=TOKEN // 10, model_fees=0))
 
 
 @pytest.mark.parametrize("budget", [2 * TOKEN, 5 * TOKEN])
