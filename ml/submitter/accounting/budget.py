@@ -76,11 +76,10 @@ class Budget:
         self._save = save
         self._signer = signer or journal.account
 
-    def require(self, escrow: int, fees: int, what: str, refund: int = 0, names_budget: bool = False) -> None:
+    def require(self, escrow: int, fees: int, what: str, refund: int = 0) -> None:
         """Raise `BudgetExceeded` if these further costs could exceed the budget.
 
         :param refund: a part of an escrow that is counted, but certain to come back.
-        :param names_budget: whether the message names a budget that covers these costs, also if fees rise.
         """
         journal = self._journal
         committed = sum(entry.max_cost for entry in journal.entries if not entry.is_adopted)
@@ -90,11 +89,10 @@ class Budget:
             cost += fees
         remaining = max(journal.limit - committed, 0)
         if cost > remaining:
-            sufficient = show_amount(committed + cost + fees // FEE_RISE_DIVISOR, "up")
-            advice = f" ({sufficient} cover this call)" if names_budget else ""
+            sufficient = show_amount(committed + cost + fees // FEE_RISE_DIVISOR, "up")  # also if fees rise
             raise BudgetExceeded(
                 f"{what} may cost {show_amount(cost, 'up')}, and {show_amount(remaining, 'down')} are left of the "
-                f"budget of {format_amount(journal.limit)}; resume with a higher `budget`{advice}"
+                f"budget of {format_amount(journal.limit)}; resume with a higher `budget` ({sufficient} cover it)"
             )
 
     def recover(self) -> bool:
@@ -121,10 +119,7 @@ class Budget:
         journal = self._journal
         max_fee = _allow_for_rise(self._client.estimate_fee(seed, pallet, args))
         max_cost = max_fee + self._price_charges(args)
-        # If a call for a withheld model is refused, the run goes on, so no command suggests a budget for the rest.
-        secures_model = isinstance(args, disputes.DemandState | disputes.RejectState | blobs.ChallengeChunk)
-        refund = self._read_refund(args)
-        self.require(0, max_cost, "the next call to the chain", refund, names_budget=secures_model)
+        self.require(escrow=0, fees=max_cost, what="the next call to the chain", refund=self._read_refund(args))
 
         # The write comes before the call, so that after a crash `recover` knows which nonce to ask about.
         pending = PendingCall(self._predict_nonce(), max_cost)

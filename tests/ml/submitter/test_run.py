@@ -257,7 +257,7 @@ def test_a_demand_beyond_the_budget_names_one_that_covers_it(
     client, run, task = start_with_withheld_model(0, compiled, tmp_path, monkeypatch)
     with closing(run.follow()) as events:
         refusal = next(str(event) for event in events if str(event).startswith("Cannot demand"))
-    (budget,) = re.findall(r"resume with a higher `budget` \(([\d.]+) SOLV cover this call\)", refusal)
+    (budget,) = re.findall(r"resume with a higher `budget` \(([\d.]+) SOLV cover it\)", refusal)
     run.set_budget(float(budget))
     assert compute_state_root(run.result().state) == client.read(tasks.TASKS, task).final_root
 
