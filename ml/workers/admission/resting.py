@@ -8,7 +8,7 @@ room, and the worker recovers what was deleted. Waking never exceeds the limits,
 from __future__ import annotations
 
 from solvent.ml.workers.inputs.task_inputs import admit_task
-from solvent.ml.workers.outage.obligations import is_contested
+from solvent.ml.workers.outage.obligations import is_resting
 from solvent.ml.workers.proved_task import TaskEntry
 from solvent.ml.workers.service.session import Session
 from solvent.runtime.pallets import proofs, tasks, workers
@@ -24,10 +24,7 @@ def list_resting(session: Session, role: str) -> set[bytes]:
     unstaked = list_unstaked(session, role)
     session.prefetch(tasks.TASKS, unstaked)
     session.prefetch(proofs.AUDITS, unstaked)
-    read = session.chain.read
-    return {
-        task_id for task_id in unstaked if not is_contested(read(tasks.TASKS, task_id), read(proofs.AUDITS, task_id))
-    }
+    return {task_id for task_id in unstaked if is_resting(session.chain.read, session.account, role, task_id)}
 
 
 def wake(session: Session, role: str, entry: TaskEntry) -> None:

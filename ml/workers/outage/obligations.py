@@ -6,7 +6,7 @@ worker in the next block. The times are those of the runtime that the chain runs
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -56,12 +56,19 @@ def list_obligations(state: State, account: bytes) -> list[Obligation]:
     return sorted(_Reader(state, account).list_all(), key=lambda obligation: obligation.deadline)
 
 
-def is_contested(task: Task | None, board: Board | None) -> bool:
-    """Return whether a challenge, dispute, demand or accusation is open in a task."""
-    if task is None or board is None:
+def is_resting(read: Callable[[Any, Any], Any], account: bytes, role: str, task_id: bytes) -> bool:
+    """Return whether a task no longer locks a worker's stake, and has no open challenge, dispute, demand or accusation.
+
+    :param read: ``read(storage map, key)`` returns that entry.
+    """
+    if task_id not in (read(proofs.UNSTAKED, (account, role)) or ()):
         return False
+    task: Task | None = read(tasks.TASKS, task_id)
+    board: Board | None = read(proofs.AUDITS, task_id)
+    if task is None or board is None:
+        return True
     is_accused = any(audit.status == AuditStatus.ACCUSING for audit in board.audits)
-    return task.status == TaskStatus.DISPUTED or bool(board.commitments) or is_accused
+    return not (task.status == TaskStatus.DISPUTED or board.commitments or is_accused)
 
 
 class _Reader:
@@ -97,12 +104,8 @@ class _Reader:
 
     def _oblige(self, task_id: bytes, duty: str, deadline: int, stake: int = 0, bond: int = 0) -> Obligation:
         role = self._roles.get(task_id, WHISTLEBLOWER)
-        return Obligation(task_id, role, duty, deadline, stake, bond, not bond and self._is_resting(task_id, role))
-
-    def _is_resting(self, task_id: bytes, role: str) -> bool:
-        if task_id not in (proofs.UNSTAKED.get(self._state, (self._account, role)) or ()):
-            return False
-        return not is_contested(tasks.TASKS.get(self._state, task_id), proofs.AUDITS.get(self._state, task_id))
+        rests = not bond and is_resting(lambda entry, key: entry.get(self._state, key), self._account, role, task_id)
+        return Obligation(task_id, role, duty, deadline, stake, bond, rests)
 
     def _stake(self, task_id: bytes) -> int:
         return workers.locked(self._state, self._account, task_id)
