@@ -14,7 +14,6 @@ from solvent.formats.evaluation_format import is_evaluation
 from solvent.machine.sizes import format_size
 from solvent.ml import training
 from solvent.ml.submitter.accounting.task_names import read_note
-from solvent.ml.submitter.engine.quote import compute_model_fee, compute_wait_fee
 from solvent.ml.submitter.inputs.start_state import list_random_weights
 from solvent.ml.submitter.launch.cost_cap import explain_fees
 from solvent.ml.submitter.matching.detection_guarantee import (
@@ -35,6 +34,7 @@ from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import TOLERANT, Task, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.window import compute_window_pay
 from solvent.runtime.vm.tolerance import MAX_DISTANCE
 
 if TYPE_CHECKING:
@@ -223,6 +223,14 @@ def _find_initial_weights(offer: Offer) -> Weights | None:
     return training.weights.start_weights.describe_weights(check_bytes(offer.bundle.record.init))
 
 
+def _compute_wait_fee(offer: Offer) -> int:
+    """Return what the workers are paid for a longer challenge window."""
+    estimate = offer.estimate
+    solver_pay = compute_window_pay(offer.options, estimate.solver_lock, estimate.listing_fee)
+    verifier_pay = compute_window_pay(offer.options, estimate.verifier_lock, estimate.listing_fee)
+    return solver_pay + offer.spec.verifiers * verifier_pay
+
+
 def _get_noted_options(offer: Offer, request: Request) -> dict[str, Any]:
     """Return the values of the task options that declare an ``estimate_note``, by name."""
     values = {name: getattr(request, name) for name, option in TASK_OPTIONS.items() if option.estimate_note}
@@ -290,12 +298,11 @@ def _print_fees(offer: Offer, is_private: bool, shows_gas: bool) -> None:
     ]
     if estimate.profile_gas:
         fees.append(_FeeRow("noise profile", estimate.profile_gas, estimate.profile_fee))
-    wait_fee = compute_wait_fee(offer)
+    wait_fee = _compute_wait_fee(offer)
     if wait_fee:
         fees.append(_FeeRow(f"challenge window of {estimate.challenge_blocks:,} blocks", 0, wait_fee))
-    model_fee = compute_model_fee(offer)
-    if model_fee:
-        fees.append(_FeeRow("storing the trained model", 0, model_fee))
+    if offer.needs.model_fee:
+        fees.append(_FeeRow("storing the trained model", 0, offer.needs.model_fee))
     fees.append(_FeeRow("protocol fee", 0, estimate.treasury_fee))
     jackpot_label = "jackpot pool, which pays whistleblowers"
     if is_private:
@@ -385,7 +392,7 @@ def offer_document(
         "going_price": None if needs.going is None else str(needs.going),
         "least_training_blocks": estimate.training_blocks,
         "challenge_blocks": estimate.challenge_blocks,
-        "wait_fee": str(compute_wait_fee(offer)),
+        "wait_fee": str(_compute_wait_fee(offer)),
         "rules": needs.rules,
         "able_solvers": needs.solvers,
         "able_verifiers": needs.verifiers,

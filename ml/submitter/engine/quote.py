@@ -9,23 +9,6 @@ from solvent.ml.submitter.matching.detection_guarantee import Guarantee
 from solvent.ml.submitter.plan import Job
 from solvent.ml.submitter.pricing.costs import maximum_cost
 from solvent.ml.submitter.pricing.offer import Offer
-from solvent.runtime.pallets.tasks.window import compute_window_pay
-
-
-def compute_wait_fee(offer: Offer) -> int:
-    """Return what the workers are paid for a longer challenge window."""
-    estimate = offer.estimate
-    solver_pay = compute_window_pay(offer.options, estimate.solver_lock, estimate.listing_fee)
-    verifier_pay = compute_window_pay(offer.options, estimate.verifier_lock, estimate.listing_fee)
-    return solver_pay + offer.spec.verifiers * verifier_pay
-
-
-def compute_model_fee(offer: Offer) -> int:
-    """Return the most that storing a task's model costs. An estimate has no field for it: it is the escrow's rest."""
-    estimate = offer.estimate
-    worker_fees = estimate.solver_fee + offer.spec.verifiers * estimate.verifier_fee + estimate.profile_fee
-    network_fees = estimate.treasury_fee + estimate.jackpot_fee + estimate.listing_fee
-    return estimate.escrow - worker_fees - network_fees - compute_wait_fee(offer)
 
 
 class Price(NamedTuple):
@@ -60,7 +43,7 @@ class Quote:
     @property
     def model_fees(self) -> int:
         """The part of `tasks` that is for storing their models."""
-        return sum(compute_model_fee(price.offer) for price in self.prices)
+        return sum(price.offer.needs.model_fee for price in self.prices)
 
     @property
     def deposits(self) -> int:

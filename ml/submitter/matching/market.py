@@ -30,6 +30,7 @@ from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.pallets.workers.consent import CONSENT_SINCE, TOLERANT_CONSENT_SINCE
 from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
 from solvent.runtime.parameters import BlockParameters
+from solvent.runtime.releases.versions import as_of
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.plan import StepPrograms, count_runs, unpack_steps
 from solvent.runtime.vm.schedule import find_schedule, prefers_recomputation
@@ -97,6 +98,8 @@ class Needs(NamedTuple):
     raised_limit: RaisedLimit | None = None
     program_deposits: int = 0
     """What the chain holds for the task's further step programs, until the task is submitted."""
+    model_fee: int = 0
+    """The part of the escrow that is for storing the task's model."""
 
     @property
     def int8_advice(self) -> str:
@@ -143,7 +146,17 @@ def find_needs(
         min_speed=_in_gflops(options.minimum_speed, block),
         guarantee=guarantee,
         program_deposits=sum_deposits(client, unpack_steps(bundle.record.train).programs[1:]),
+        model_fee=_price_model(client, bundle),
     )
+
+
+def _price_model(client: Client, bundle: Bundle) -> int:
+    version = client.read(system.RUNTIME_VERSION)
+    if version < tasks.MODELS_SINCE:
+        return 0
+    steps, init = check_programs(bundle)
+    fee: int = as_of(version, tasks.price_model)(steps.first, init, client.read(system.PARAMETERS).blobs)
+    return fee
 
 
 def sum_deposits(client: Client, programs: Iterable[bytes]) -> int:
