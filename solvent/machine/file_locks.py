@@ -5,9 +5,13 @@ from __future__ import annotations
 import errno
 import os
 import sys
+import time
 from pathlib import Path
 from typing import IO, Any
 
+_POLL_SECONDS = 0.05
+_POLLS = 100
+"""How often `claim_file` tries. A process that is suspended while it asks keeps its shared lock."""
 _WINDOWS_LOCKED_BYTE = 2**40
 """Windows keeps others from reading locked bytes, so the lock lies beyond the file's content."""
 
@@ -28,11 +32,26 @@ def lock_file(file: IO[Any], is_inherited: bool = True) -> None:
         raise OSError(errno.ENOLCK, "this system has no file locks") from None
 
 
+def claim_file(file: IO[Any]) -> None:
+    """Lock a file that was opened by its path, but wait a few seconds for those who only ask whether it `is_locked`.
+
+    Raises as `lock_file` does.
+    """
+    for _ in range(_POLLS):
+        try:
+            return lock_file(file)
+        except BlockingIOError:
+            if is_locked(Path(file.name)):
+                raise
+        time.sleep(_POLL_SECONDS)
+    return lock_file(file)
+
+
 def is_locked(path: Path) -> bool:
     """Return whether somebody has a file's inherited lock. Raises `OSError` if the system cannot tell.
 
-    Asking takes a shared lock for an instant. That can make `lock_file` fail, but is not reported here, except on
-    Windows, which has only exclusive locks.
+    Asking takes a shared lock for an instant. That can make `lock_file` fail, but not `claim_file` or another
+    question, except on Windows, which has only exclusive locks.
     """
     with path.open() as file:
         try:

@@ -22,7 +22,7 @@ from solvent.downloads.url_policy import PUBLIC_ONLY, Reach
 from solvent.errors import START_A_CHAIN, WouldFail
 from solvent.extrinsics.sending import send
 from solvent.keys import account_of
-from solvent.machine.file_locks import is_locked, lock_file
+from solvent.machine.file_locks import claim_file
 from solvent.ml.workers.resources.compute import Compute
 from solvent.ml.workers.resources.gpus import open_compute
 from solvent.ml.workers.resources.limits import UNLIKELY_REACHED, Limits, Reservations
@@ -305,18 +305,15 @@ def claim_folder(folder: Path) -> Iterator[None]:
     for nonces. The system gives the claim back when the process ends, however it ends. Raises `FolderInUse`."""
     folder.mkdir(parents=True, exist_ok=True)
     with (folder / "lock").open("a+", encoding="ascii") as lock:
-        while True:
-            with suppress(BlockingIOError):
-                lock_file(lock)
-                break
-            if is_locked(folder / "lock"):
-                lock.seek(0)
-                holder = lock.read().strip() or "unknown"
-                raise FolderInUse(
-                    f"{folder} is in use by process {holder}, a worker with the same key and role; "
-                    "stop that one, or give this one a key of its own"
-                )
-            time.sleep(POLL_SECONDS)  # a command is only asking whether a worker runs
+        try:
+            claim_file(lock)
+        except BlockingIOError:
+            lock.seek(0)
+            holder = lock.read().strip() or "unknown"
+            raise FolderInUse(
+                f"{folder} is in use by process {holder}, a worker with the same key and role; "
+                "stop that one, or give this one a key of its own"
+            ) from None
         lock.truncate(0)
         lock.write(f"{os.getpid()}\n")
         lock.flush()

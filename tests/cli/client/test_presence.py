@@ -115,9 +115,7 @@ def test_a_worker_that_restarts_during_a_status_query_waits_for_its_end(
     with monkeypatch.context() as querying:
         querying.setattr(fcntl, "flock", lock_and_linger)
         assert [process["running"] for process in read_processes(tmp_path, solver)] == [False]
-    monkeypatch.setattr(
-        "solvent.ml.workers.service.session.time", SimpleNamespace(sleep=lambda _: os.close(held.pop()))
-    )
+    monkeypatch.setattr("solvent.machine.file_locks.time", SimpleNamespace(sleep=lambda _: os.close(held.pop())))
     with claim_folder(folder):
         assert not held
         assert [process["running"] for process in read_processes(tmp_path, solver)] == [True]
