@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from solvent.machine.directories import data_path
-from solvent.machine.file_locks import lock_file
+from solvent.machine.file_locks import claim_file, is_locked
 from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter import migrations
 from solvent.ml.submitter.errors import InvalidRequest, JournalUnreadable, NewerFormat, RunBusy
@@ -335,16 +335,15 @@ def locked(folder: Path, name: str) -> Iterator[None]:
     """
     with (folder / "lock").open("w") as file:
         try:
-            lock_file(file)
+            claim_file(file)
         except BlockingIOError:
             raise RunBusy(f"another process or loop is advancing run {name!r}: wait for it, or stop it") from None
         yield
 
 
-def is_locked(folder: Path) -> bool:
+def is_advancing(folder: Path) -> bool:
     """Return whether a thread or a process is advancing the run in a folder."""
     try:
-        with locked(folder, folder.name):
-            return False
-    except RunBusy:
-        return True
+        return is_locked(folder / "lock")
+    except FileNotFoundError:
+        return False

@@ -14,7 +14,7 @@ from solvent.machine.atomic_files import write_atomically
 from solvent.ml.backend.inputs.kept_bundles import tasks_folder
 from solvent.ml.backend.objects.seeds import FIRST_CALL
 from solvent.ml.submitter import migrations
-from solvent.ml.submitter.accounting.journal import Journal, find_run, is_locked
+from solvent.ml.submitter.accounting.journal import Journal, find_run, is_advancing
 from solvent.ml.submitter.accounting.task_names import Note, list_former_names, read_note, read_notes, read_record
 from solvent.ml.submitter.tasks.task_files import DELIVERED_FILE
 from solvent.ml.submitter.train_call.reuse.fingerprint import NO_FINGERPRINT, SINGLE_TASK, Fingerprint
@@ -104,7 +104,7 @@ def was_delivered(task_id: bytes) -> bool:
     was_loaded = last_note is not None and bool(last_note.model)
     if not was_loaded and not (tasks_folder() / last_task.hex() / DELIVERED_FILE).exists():
         folder = find_run(task_id)
-        return folder is not None and is_locked(folder)
+        return folder is not None and is_advancing(folder)
     next_calls = [
         other_id
         for other_id, note in read_notes()
