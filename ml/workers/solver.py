@@ -30,14 +30,14 @@ from solvent.ml.training.checkpoints.store import Manifest, encode_manifest
 from solvent.ml.training.proof import Blobs, checkpoint_steps, upload_manifest, upload_proof
 from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.workers.admission.declining import prepare_or_decline
-from solvent.ml.workers.admission.resting import list_unstaked, wake
+from solvent.ml.workers.admission.resting import list_unstaked, must_wake, wake
 from solvent.ml.workers.admission.resuming import readmit, reserve_disputes
 from solvent.ml.workers.admission.upload_room import require_upload_room
 from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
 from solvent.ml.workers.audit.lost_states import ProofStore
 from solvent.ml.workers.audit.withheld_checkpoints import AGAIN_SECONDS, StateMissing, deliver
 from solvent.ml.workers.auditor import Auditor
-from solvent.ml.workers.duties import Action, Duty, list_solver_duties, list_storage_duties
+from solvent.ml.workers.duties import URGENT, Action, Duty, list_solver_duties, list_storage_duties
 from solvent.ml.workers.inputs.kept_activations import KeptActivations
 from solvent.ml.workers.inputs.own_start import find_own_start, link_start
 from solvent.ml.workers.inputs.private_tasks import (
@@ -144,7 +144,9 @@ class Solver(HasStrategy):
     def _list_duties(self, entry: TaskEntry) -> Iterator[Duty]:
         """Reserve room for a task that this worker owes, and yield its duties."""
         task = entry.task
-        wake(self.session, ROLE, entry)
+        if must_wake(self.session, ROLE, entry.id):
+            yield Duty("wake", URGENT)
+            return
         self.session.metrics.duties[entry.id] = FINED_FOR.get(task.status, "")
         self.session.metrics.compute_deadlines[entry.id] = task.deadline if task.status == TRAINING else 0
         if task.status != ASSIGNED and task.status in LIVE:
@@ -162,6 +164,7 @@ class Solver(HasStrategy):
         if task is None or (duty.status and task.status != duty.status):
             return False
         handlers: dict[Action, Callable[[bytes, Task], bool]] = {
+            "wake": self._wake,
             "accept": self._accept,
             "train": self._train_while_own,
             "answer reports": self._answer_reports,
@@ -256,6 +259,9 @@ class Solver(HasStrategy):
             task_inputs.find(task_inputs.left_out)
         else:
             task_inputs.start()
+
+    def _wake(self, task_id: bytes, task: Task) -> bool:
+        return wake(self.session, TaskEntry(task_id, task), trains=True)
 
     def _accept(self, task_id: bytes, task: Task) -> bool:
         def prepare() -> None:

@@ -14,7 +14,7 @@ from functools import partial
 
 from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.admission.demand_costs import are_demands_too_expensive
-from solvent.ml.workers.admission.resting import wake
+from solvent.ml.workers.admission.resting import must_wake, wake
 from solvent.ml.workers.admission.resuming import reserve_disputes
 from solvent.ml.workers.audit.replaying import ReplayedStates
 from solvent.ml.workers.audit.withheld_checkpoints import (
@@ -27,7 +27,7 @@ from solvent.ml.workers.audit.withheld_checkpoints import (
 )
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret, secret_of
 from solvent.ml.workers.auditor import Auditor
-from solvent.ml.workers.duties import AUDIT_ACTIONS, Action, Duty, list_audit_duties, list_profile_duties
+from solvent.ml.workers.duties import AUDIT_ACTIONS, URGENT, Action, Duty, list_audit_duties, list_profile_duties
 from solvent.ml.workers.inputs.kept_activations import KeptActivations
 from solvent.ml.workers.inputs.private_tasks import blobs_of
 from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
@@ -114,7 +114,9 @@ class Verifier(HasStrategy):
 
     def _list_duties(self, entry: TaskEntry) -> Iterator[Duty]:
         """Reserve room for a profile or an audit that this worker owes, and yield its duties."""
-        wake(self.session, ROLE, entry)
+        if must_wake(self.session, ROLE, entry.id):
+            yield Duty("wake", URGENT)
+            return
         profile = self.session.chain.read(profiles.PROFILES, profiles.ProfileKey(entry.id, self.session.account))
         if profile is not None:
             if profile.status in AT_WORK and profile.status != profiles.DRAWN:
@@ -135,8 +137,15 @@ class Verifier(HasStrategy):
 
     def _perform(self, entry: TaskEntry, duty: Duty) -> bool:
         """Do a duty, unless the job before this one just did it. Return whether anything was done."""
+        if duty.action == "wake":
+            return self._wake(entry)
         handlers = {"profile": self._profile, "audit": self._audit}
         return handlers[duty.action](entry.id, duty.status)
+
+    def _wake(self, entry: TaskEntry) -> bool:
+        audit = self._read_audit(entry.id)
+        reserve_states = partial(self.auditor.reserve_unfetched, segments=len(audit.required) if audit else 0)
+        return wake(self.session, entry, trains=False, reserve_more=reserve_states)
 
     def _audit(self, task_id: bytes, status: str) -> bool:
         task = read_task(self.session.chain, task_id)

@@ -106,3 +106,40 @@ def test_a_verifier_wakes_to_take_the_open_share_of_a_full_audit() -> None:
         market.set_conduct(VERIFIER, filter=lambda _, call: call)
         market.restart(VERIFIER)
         assert list_paid(market, task) == set(ROLES)
+
+
+def list_refusals(market: PalletMarket, name: str) -> list[str]:
+    return [str(fields["error"]) for event, fields in market.workers[name].session.log.recent if event == "refused"]
+
+
+def demand(market: PalletMarket, task: bytes) -> None:
+    (sent, *_) = market.step([(SUBMITTER, disputes.DemandState(task, 2, b""))])
+    assert sent.ok, sent.error
+
+
+@pytest.mark.thorough
+def test_a_demand_waits_until_a_job_with_a_stake_has_made_room() -> None:
+    with resting() as (market, task):
+        market.restart(SOLVER, Limits(tasks.FOOTPRINTS.get(market.state, task).memory * 3 // 2, ROOM.disk))
+        other = market.submit(SUBMITTER, TERMS._replace(salt=1))
+        market.run_to_status(other, "training")
+        demand(market, task)
+        assert list_paid(market, other) == set(ROLES)
+        assert market.task(task).status == "disputed"
+        (refusal,) = set(list_refusals(market, SOLVER))
+        assert "--max-memory" in refusal
+        market.run(lambda: market.task(task).status != "disputed", 20)
+        market.verifier(STRANGER)
+        assert list_paid(market, task) == set(ROLES)
+
+
+@pytest.mark.thorough
+def test_a_verifier_does_not_wake_without_room_for_its_states() -> None:
+    with resting() as (market, task):
+        market.restart(VERIFIER, Limits(ROOM.memory, tasks.FOOTPRINTS.get(market.state, task).disk))
+        market.set_conduct(SOLVER, offline=True)
+        demand(market, task)
+        market.play(lambda: False, 10)
+        assert not market.workers[VERIFIER].session.reservations.held
+        (refusal,) = set(list_refusals(market, VERIFIER))
+        assert "--max-disk" in refusal

@@ -7,11 +7,15 @@ room, and the worker recovers what was deleted. Waking never exceeds the limits,
 
 from __future__ import annotations
 
-from solvent.ml.workers.inputs.task_inputs import admit_task
+from collections.abc import Callable
+
+from solvent.ml.dispute.costs import compute_overhead
+from solvent.ml.workers.inputs.task_inputs import TaskInputs, admit_task
 from solvent.ml.workers.outage.obligations import is_resting
 from solvent.ml.workers.proved_task import TaskEntry
+from solvent.ml.workers.resources.limits import NoRoom
 from solvent.ml.workers.service.session import Session
-from solvent.runtime.pallets import proofs, tasks, workers
+from solvent.runtime.pallets import proofs, tasks
 
 
 def list_unstaked(session: Session, role: str) -> tuple[bytes, ...]:
@@ -27,7 +31,23 @@ def list_resting(session: Session, role: str) -> set[bytes]:
     return {task_id for task_id in unstaked if is_resting(session.chain.read, session.account, role, task_id)}
 
 
-def wake(session: Session, role: str, entry: TaskEntry) -> None:
-    """Reserve room for a task that has rested, within the limits. Raises `NoRoom`."""
-    if entry.id not in session.reservations.held and entry.id in list_unstaked(session, role):
-        admit_task(session, entry.id, entry.spec, trains=role == workers.SOLVER, is_taken=False)
+def must_wake(session: Session, role: str, task_id: bytes) -> bool:
+    """Return whether a task has rested, and needs `wake` before any other duty."""
+    return task_id not in session.reservations.held and task_id in list_unstaked(session, role)
+
+
+def wake(
+    session: Session, entry: TaskEntry, trains: bool, reserve_more: Callable[[TaskInputs], None] = lambda inputs: None
+) -> bool:
+    """Reserve all that a task needs, within the limits, or nothing. Raises `NoRoom`.
+
+    It is a job of its own, since it checks the task's programs, and may fail for days.
+    """
+    task_inputs = admit_task(session, entry.id, entry.spec, trains, is_taken=False)
+    try:
+        session.reservations.reserve_overhead(entry.id, compute_overhead(task_inputs.workloads))
+        reserve_more(task_inputs)
+    except NoRoom:
+        session.reservations.release(entry.id)
+        raise
+    return True

@@ -67,11 +67,14 @@ class Replayer:
         """Reserve room for a job that this account owes, and the states of at least so many ``segments``, if this
         process has not. Nothing is downloaded."""
         if task_id not in self._owed and task_id not in self._task_inputs:
-            task_inputs = readmit(self.session, task_id, spec, trains=False)
-            if task_inputs.start_state is not None and task_inputs.start_state.sealed:
-                task_inputs = replace(task_inputs, may_be_partial=False)  # only a download shows what is frozen
-            self._reserve_states(task_inputs, True, segments)
+            self.reserve_unfetched(readmit(self.session, task_id, spec, trains=False), segments, is_taken=True)
         self._owed.add(task_id)
+
+    def reserve_unfetched(self, task_inputs: TaskInputs, segments: int, is_taken: bool = False) -> None:
+        """Reserve the disk for an audit's states as `reserve_states` does, but without downloading anything."""
+        if task_inputs.start_state is not None and task_inputs.start_state.sealed:
+            task_inputs = replace(task_inputs, may_be_partial=False)  # only a download shows what is frozen
+        self._reserve_states(task_inputs, is_taken, segments)
 
     def prepare(self, task_id: bytes, spec: TaskSpec) -> None:
         """Fetch what a replay needs, before accepting the job. Raises `TaskRefused` if it does not fit."""

@@ -162,6 +162,11 @@ class Reservations:
             self._needs = {task_id: need for task_id, need in self._needs.items() if task_id in self.held}
             self._lock.notify_all()
 
+    def release(self, task_id: bytes) -> None:
+        """Release one task's reservation."""
+        with self._lock:
+            self.hold(self.held - {task_id})
+
     def admit(self, task_id: bytes, need: Need, is_taken: bool = False) -> None:
         """Reserve what a task needs, freeing disk space if necessary. Raises `TaskRefused`.
 
