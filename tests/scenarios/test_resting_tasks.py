@@ -9,28 +9,34 @@ import pytest
 
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.tasks import TaskTerms
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.workers.outage.finishing import ask_to_finish
 from solvent.ml.workers.outage.switching_off import build_outlook
 from solvent.ml.workers.registration import refresh_registration
 from solvent.ml.workers.resources.limits import Limits, Need
 from solvent.ml.workers.service.session import HasLeft
 from solvent.runtime.pallets import disputes, proofs, tasks, workers
+from solvent.runtime.parameters import TOKEN
 from tests.runtime.pallets.blobs.preset_markets import SOLVER, STRANGER, SUBMITTER, VERIFIER, playing
 from tests.support.chain import account
 
 pytestmark = pytest.mark.extended
 ROLES = {SOLVER: workers.SOLVER, VERIFIER: workers.VERIFIER}
 TERMS = TaskTerms(segments=2, audits=1)
+TOLERANT = TERMS._replace(mode=tasks.TOLERANT, interval=2)
 ROOM = Limits(2**30, 2**28)
 
 
 @contextmanager
-def resting(readers: tuple[str, ...] = ()) -> Iterator[tuple[PalletMarket, bytes]]:
+def resting(terms: TaskTerms = TERMS) -> Iterator[tuple[PalletMarket, bytes]]:
     """Yield a market, and a task that one verifier has passed and whose second verifier has left."""
     with playing("testnet", disputes={"clock_blocks": 700}, market={"verifier_search_blocks": 100}) as market:
         market.verifier(STRANGER)
+        if terms.mode == tasks.TOLERANT:
+            market.solver(SOLVER, bond=19_000 * TOKEN)
+            market.set_conduct(SOLVER, solver=SolverStrategy())  # with PyTorch's kernels, unlike the harness's default
         market.play(lambda: False, 4)
-        task = market.submit(SUBMITTER, TERMS._replace(verifiers=2, readers=readers))
+        task = market.submit(SUBMITTER, terms._replace(verifiers=2))
         market.run_to_status(task, "training")
         market.leave(STRANGER)
         market.run(lambda: all(proofs.UNSTAKED.contains(market.state, (account(name), ROLES[name])) for name in ROLES))
@@ -59,7 +65,7 @@ def test_workers_with_room_for_one_task_take_another_and_are_paid_for_both() -> 
 
 @pytest.mark.parametrize("readers", [(), (SOLVER, VERIFIER, STRANGER)], ids=["public", "private"])
 def test_its_files_give_way_and_return_only_for_a_demand(readers: tuple[str, ...]) -> None:
-    with resting(readers) as (market, task):
+    with resting(TERMS._replace(readers=readers)) as (market, task):
         market.restart(SOLVER, ROOM)
         market.play(lambda: False, 4)
         session = market.workers[SOLVER].session
@@ -143,3 +149,29 @@ def test_a_verifier_does_not_wake_without_room_for_its_states() -> None:
         assert not market.workers[VERIFIER].session.reservations.held
         (refusal,) = set(list_refusals(market, VERIFIER))
         assert "--max-disk" in refusal
+
+
+@pytest.mark.thorough
+def test_a_tolerant_task_is_paid_while_its_solver_has_the_files() -> None:
+    with resting(TOLERANT) as (market, task):
+        market.restart(SOLVER)
+        demand(market, task)
+        market.run(lambda: market.task(task).status != "disputed", 20)
+        market.verifier(STRANGER)
+        assert list_paid(market, task) == set(ROLES)
+
+
+@pytest.mark.thorough
+def test_a_tolerant_task_whose_files_gave_way_costs_its_pay_and_no_stake() -> None:
+    with resting(TOLERANT) as (market, task):
+        market.restart(SOLVER, ROOM)
+        market.play(lambda: False, 4)
+        market.workers[SOLVER].session.reservations.admit(bytes(32), Need(ROOM.memory, ROOM.disk))
+        market.restart(SOLVER, loses_blobs=True)
+        wealth = market.wealth(SOLVER)
+        demand(market, task)
+        record = market.run_until(task, "failed", blocks=2000)
+        assert not record.slashes
+        assert wealth - TOKEN < market.wealth(SOLVER) <= wealth
+        (refusal,) = set(list_refusals(market, SOLVER))
+        assert refusal.startswith("StateLost")
