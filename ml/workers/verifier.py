@@ -41,7 +41,7 @@ from solvent.ml.workers.service.strategy import HasStrategy, Strategy
 from solvent.ml.workers.tolerant.challenges import challenge_magnitude
 from solvent.ml.workers.tolerant.profiling import continue_profile
 from solvent.reads.proven import read_task
-from solvent.runtime.pallets import disputes, profiles, proofs, reports, tasks, workers
+from solvent.runtime.pallets import disputes, profiles, proofs, reports, system, tasks, workers
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
 from solvent.runtime.pallets.profiles.storage import AT_WORK
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
@@ -61,6 +61,7 @@ from solvent.runtime.pallets.proofs.storage import (
 )
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT
+from solvent.runtime.parameters import hour_blocks
 
 ROLE = workers.VERIFIER
 OWED = (ACCEPTED, OPENED, SEALED, CALLED, PASSED, FAILED, DISPUTING, ACCUSING)
@@ -94,14 +95,17 @@ class Verifier(HasStrategy):
         self._assignments = Assignments()
         self._urgent: set[bytes] = set()
         """The tasks in which other replays must give way (`_is_urgent`)."""
-        self._too_large: set[bytes] = set()
-        """The tasks without a stake whose open share did not fit on the disk. They rest."""
+        self._too_large: dict[bytes, int] = {}
+        """Task without a stake whose open share did not fit on the disk -> the clock height until which it rests."""
         self.strategy = strategy
         session.reservations.unload = self._unload
 
     def turn(self) -> bool:
         """Begin what is due for each of this worker's audits and profiles."""
         block = self.session.chain.head().number
+        for task_id, height in list(self._too_large.items()):
+            if self.session.wake_timer.has_reached(self.session.chain, height):
+                del self._too_large[task_id]
         task_ids = refresh_registration(self.session, ROLE, self.offer, self._wants_share)
         read = self.session.chain.read
         own_tasks: dict[bytes, Task] = {task_id: task for task_id in task_ids if (task := read(tasks.TASKS, task_id))}
@@ -440,8 +444,9 @@ class Verifier(HasStrategy):
         try:
             self.auditor.reserve_states(task_id, task.spec, least=segment_count)
         except TaskRefused:
-            if self.session.chain.read(workers.LOCKS, (account, task_id)) is None:
-                self._too_large.add(task_id)
+            read = self.session.chain.read
+            if read(workers.LOCKS, (account, task_id)) is None:
+                self._too_large[task_id] = read(system.CLOCK) + hour_blocks(read(system.PARAMETERS))
             return False
         forcing = forcing_secret(self.session, task_id, task.attempt, segment_count)
         self.session.call("proofs", proofs.TakeShare(task_id, proofs.forcing_commitment(forcing, account, task_id)))

@@ -100,7 +100,9 @@ def test_finishing_and_switching_off_do_not_wait_for_it() -> None:
                 refresh_registration(worker.session, role, worker.offer)
 
 
-def test_a_verifier_wakes_to_take_the_open_share_of_a_full_audit() -> None:
+@contextmanager
+def resting_with_open_share() -> Iterator[tuple[PalletMarket, bytes]]:
+    """Yield a market, and a task with a full audit whose only verifier has not taken the other share for a week."""
     with playing("testnet", disputes={"clock_blocks": 700}, market={"verifier_search_blocks": 100}) as market:
         market.verifier(STRANGER)
         market.play(lambda: False, 4)
@@ -110,7 +112,24 @@ def test_a_verifier_wakes_to_take_the_open_share_of_a_full_audit() -> None:
         market.set_conduct(VERIFIER, filter=lambda _, call: None if isinstance(call, proofs.TakeShare) else call)
         market.run(lambda: proofs.UNSTAKED.contains(market.state, (account(VERIFIER), workers.VERIFIER)))
         market.set_conduct(VERIFIER, filter=lambda _, call: call)
+        yield market, task
+
+
+def test_a_verifier_wakes_to_take_the_open_share_of_a_full_audit() -> None:
+    with resting_with_open_share() as (market, task):
         market.restart(VERIFIER)
+        assert list_paid(market, task) == set(ROLES)
+
+
+@pytest.mark.thorough
+def test_a_share_that_did_not_fit_is_taken_once_there_is_room() -> None:
+    with resting_with_open_share() as (market, task):
+        market.restart(VERIFIER, Limits(ROOM.memory, 11 * 2**19))  # for the samples and four of five states
+        reservations = market.workers[VERIFIER].session.reservations
+        market.run(lambda: task in reservations.held, 10)
+        market.run(lambda: task not in reservations.held, 10)
+        reservations.limits = ROOM
+        market.run_until(task, "settled", blocks=2000)
         assert list_paid(market, task) == set(ROLES)
 
 
