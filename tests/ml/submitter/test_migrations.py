@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import pkgutil
-import tarfile
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -43,9 +42,7 @@ class OwnPlan(Single):
 
 
 def enter_home(archive: Path, folder: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    with tarfile.open(archive) as packed:
-        records = [member for member in packed if Path(member.name).name in (JOURNAL_FILE, NOTE_FILE, SNAPSHOT_FILE)]
-        packed.extractall(folder, records, filter="data")
+    extract_tar(archive, folder, (JOURNAL_FILE, NOTE_FILE, SNAPSHOT_FILE))
     monkeypatch.setenv("XDG_DATA_HOME", str(folder / "home"))
     return folder / "home" / "solvent"
 

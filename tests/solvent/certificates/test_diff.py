@@ -7,7 +7,6 @@ import os
 import shutil
 import subprocess
 import sys
-import tarfile
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -26,6 +25,7 @@ from solvent.ml.submitter import Request
 from solvent.ml.training.saved_models import input_files
 from tests.solvent.certificates.chains import PLAN, start_development
 from tests.solvent.certificates.conftest import Settled
+from tests.support.archives import extract_tar
 from tests.support.notebook import Notebook
 from tests.support.tiers import ROOT
 
@@ -241,8 +241,7 @@ def test_a_shorter_lineage_is_compared_from_the_state_that_it_starts_from(dev: S
 def test_the_folders_of_all_releases_are_compared_without_pytorch(tmp_path: Path) -> None:
     folders = []
     for archive in sorted(ROOT.glob("tests/compat/data/*/certified.tar.xz")):
-        with tarfile.open(archive) as opened:
-            opened.extractall(tmp_path / archive.parent.name, filter="data")
+        extract_tar(archive, tmp_path / archive.parent.name)
         folders.append(tmp_path / archive.parent.name / "certified")
     assert len(folders) >= 4
     for folder in folders:
