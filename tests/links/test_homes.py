@@ -39,6 +39,8 @@ pytestmark = [pytest.mark.slow, *MARKS]
 ROUND_TRIP = 0.05
 HOMES = ("submitter", *WORKERS)
 LARGE_BYTES, SMALL_BYTES = 200_000_000, 1_000_000
+BLOB_CAPACITY = "2GiB"
+"""The validator's. It is less than the free disk space, which other processes change."""
 CHEAT = "//Eve"
 
 
@@ -66,7 +68,8 @@ def found_network(world: World, staging: Path) -> None:
         world.machines[name] = world.net.add(name, is_behind_nat=name in HOMES)
         (world.machines[name].disk / "genesis.json").write_text(json.dumps(genesis), "utf-8")
     shutil.move(staging / validator.name, world.machines["public"].disk / "public")
-    world.start_node("public", "--validator", "--password-file", str(world.net.disk / "public" / "password"))
+    password = str(world.net.disk / "public" / "password")
+    world.start_node("public", "--validator", "--password-file", password, "--blob-capacity", BLOB_CAPACITY)
     world.bootnodes = ["--bootnodes", replace(validator, host=world.machines["public"].address).address]
 
 
@@ -96,16 +99,34 @@ def submit(world: World, chain: Client, model_bytes: int, *options: str) -> byte
     return name
 
 
-def require_result(world: World, chain: Client, name: bytes, model_bytes: int, *options: str) -> None:
-    """Wait until a task has settled at its first attempt, and fetch its model at the submitter's home."""
+def require_settled(world: World, chain: Client, name: bytes) -> None:
+    """Wait until a task has settled at its first attempt."""
     world.wait("settled", lambda: chain.read(tasks.TASKS, name).status == "settled")
     task, height = chain.read(tasks.TASKS, name), chain.head().number
     assert (task.attempt, task.slashes) == (1, ())
     assert {account(suri) for suri in WORKERS.values()} <= {paid.account for paid in task.payments if paid.amount}
     world.wait("the settlement is final", lambda: chain.finalized_number() >= height)
+
+
+def require_result(world: World, chain: Client, name: bytes, model_bytes: int) -> None:
+    """Fetch a settled task's model at the submitter's home, and wait until that has released it."""
+    assert chain.read(tasks.KEPT_MODELS, name).status == tasks.ModelStatus.KEPT
     file = f"{name.hex()}.safetensors"
-    world.run("submitter", "task", "result", name.hex(), "--out", file, *options)
+    world.run("submitter", "task", "result", name.hex(), "--out", file, "--from", "//Submitter")
     assert (world.machines["submitter"].disk / file).stat().st_size >= model_bytes
+    until(lambda: chain.read(tasks.KEPT_MODELS, name) is None)
+
+
+def measure_occupied(chain: Client) -> int:
+    """Return the bytes of a node's blob store that new tasks cannot have. They can evict released blobs."""
+    limits = chain.call("blobs_quota", to_ss58(account("//Submitter")))
+    return int(limits["capacity"] - limits["room"])
+
+
+def count_large_states(world: World, machine: str) -> int:
+    """Return how many times the large model fits into what a machine's node has fetched or was given."""
+    files = (world.machines[machine].disk / machine / "blobs").rglob("*")
+    return sum(file.stat().st_size for file in files) // LARGE_BYTES
 
 
 def list_events(chain: Client) -> set[str]:
@@ -123,14 +144,29 @@ def test_three_homes_settle_a_large_public_task_and_a_private_one_without_a_dema
         public = submit(world, chain, LARGE_BYTES)
         readers = [word for suri in WORKERS.values() for word in ("--for", to_ss58(account(suri)))]
         private = submit(world, chain, SMALL_BYTES, *readers)
-        require_result(world, chain, private, SMALL_BYTES, "--from", "//Submitter")
+        require_settled(world, chain, private)
+        require_result(world, chain, private, SMALL_BYTES)
+        require_settled(world, chain, public)
+
+        # The validator has served both tasks' first weights itself, and now keeps only the large model.
+        relayed = scrape()["solvent_relay_bytes_total"]
+        assert relayed // SMALL_BYTES == 1  # the private result
+        assert measure_occupied(chain) // LARGE_BYTES == 1
+
+        # A client prefers the solver's file to the validator's tensors.
         require_result(world, chain, public, LARGE_BYTES)
+        assert scrape()["solvent_relay_bytes_total"] - relayed == pytest.approx(LARGE_BYTES, abs=SMALL_BYTES)
+        until(lambda: measure_occupied(chain) == 0)
+
         events = list_events(chain)
         assert "ExtrinsicSucceeded" in events
         assert "StateDemanded" not in events
-        assert scrape()["solvent_relay_bytes_total"] > 3 * LARGE_BYTES  # to both workers, and the result
-    kept = sum(file.stat().st_size for file in (world.machines["public"].disk / "public" / "blobs").rglob("*"))
-    assert kept < LARGE_BYTES / 10
+    assert {machine: count_large_states(world, machine) for machine in world.machines} == {
+        "public": 2,  # the first weights, and the model's tensors
+        "submitter": 2,  # the first weights, and the solver's file
+        "solver": 3,  # all of these
+        "verifier": 1,  # the first weights: it computes every checkpoint
+    }
 
 
 def test_a_cheat_at_home_loses_its_dispute(world: World) -> None:
