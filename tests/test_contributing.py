@@ -70,7 +70,8 @@ def test_one_entry_and_one_kernel_are_enough(tmp_path: Path) -> None:
     blocks = re.findall(r"```(?:python|c)\n(.*?)```", section, re.DOTALL)
     assert len(blocks) == 6
     ignore = shutil.ignore_patterns("__pycache__", "*.so")
-    for folder in ("runtime", "ml", "solvent", "tests"):
+    linked = [path.name for path in (ROOT / "solvent").iterdir() if path.is_symlink()]
+    for folder in (*linked, "solvent", "tests"):
         shutil.copytree(ROOT / folder, tmp_path / folder, ignore=ignore, symlinks=True)
     for name in ("setup.py", "pyproject.toml", "README.md", "LICENSE"):
         shutil.copy(ROOT / name, tmp_path)
