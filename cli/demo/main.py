@@ -356,7 +356,7 @@ def read_chain(client: Client) -> dict[str, Any]:
     head = client.head()
     return {
         "height": head.number,
-        "finalized": client.finalized_number(),
+        "finalized": min(client.finalized_number(), head.number),  # a worker's call may have added a block since
         "state_root": "0x" + head.state_root.hex(),
         "genesis": "0x" + client.genesis_hash().hex(),
     }
