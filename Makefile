@@ -18,8 +18,6 @@ $(if $(filter-out ordinary thorough,$(TIER)),$(error TIER is ordinary or thoroug
 AND_TIER := $(if $(TIER), and $(if $(filter ordinary,$(TIER)),not )thorough)
 # The folders and files that test-extended collects.
 TESTS := tests
-# Some slow tests take a busy machine more than the five minutes after which a test counts as hung.
-ONLY_SLOW := -m slow --timeout 1800
 CONDA := $(shell command -v micromamba || command -v conda || echo false)
 SEEDS ?= 100
 CUDA_TOOLS := nvidia-cuda-nvrtc-cu12 nvidia-cuda-cuobjdump nvidia-cuda-nvdisasm
@@ -125,7 +123,7 @@ test-gpu: $(DEV) $(GPU)  ## Test the GPU kernels without a GPU, on a stand-in fo
 	$(PYTEST) -n 2 --dist worksteal -m "not slow$(AND_TIER)" tests/gpu
 
 test-gpu-slow: $(DEV) $(GPU)  ## Compile the GPU kernels for older and newer architectures
-	$(PYTEST) -n 2 $(ONLY_SLOW) tests/gpu
+	$(PYTEST) -n 2 -m slow tests/gpu
 
 test-cluster: $(DEV) $(CLUSTER)  ## Test workers on a Dask cluster; installs Dask
 	$(AS_USERS) $(PYTEST) -n 2 --dist worksteal -m "not slow$(AND_TIER)" tests/cluster
@@ -138,7 +136,7 @@ test-finetuning: $(DEV) $(FINETUNING)  ## Test Transformers, TRL, Sentence Trans
 	$(PYTEST) -n 2 --dist loadfile -m "not slow$(AND_TIER)" tests/finetuning
 
 test-finetuning-slow: $(DEV) $(FINETUNING)  ## Run the long tests of those libraries
-	$(PYTEST) -n 2 --dist worksteal $(ONLY_SLOW) tests/finetuning
+	$(PYTEST) -n 2 --dist worksteal -m slow tests/finetuning
 
 # Transformers 5.5 cannot import the `kernels` of .venv, so the release of its own time hides that.
 OLDEST_LIBRARIES := transformers==5.5 peft==0.18.1 trl==1.0 accelerate==1.13 'kernels<0.13'
@@ -203,7 +201,7 @@ test-links: $(DEV)  ## As root: train large tasks over NAT, relays, delay, rate 
 test-slow: $(DEV)  ## Run the long tests; installs SeaweedFS and Kubo from conda-forge
 	@test -d build/servers/bin || $(CONDA) create --quiet --yes --prefix $(CURDIR)/build/servers --channel conda-forge seaweedfs kubo || \
 		echo "SeaweedFS and Kubo could not be installed, which needs micromamba or conda. Their tests need them on the PATH."
-	PATH="$$PATH:$(CURDIR)/build/servers/bin" $(PYTEST) -n 3 --dist worksteal $(ONLY_SLOW)
+	PATH="$$PATH:$(CURDIR)/build/servers/bin" $(PYTEST) -n 3 --dist worksteal -m slow
 
 # Larger fixtures, and the surface of the last release, are used where they lie beside the checkout.
 FIXTURES := ../shared/compat

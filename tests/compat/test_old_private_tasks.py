@@ -23,7 +23,7 @@ from tests.support.copied_tasks import copy_task
 from tests.support.node import running_node
 from tests.support.sealed import ROOT, release_environment, unpack_release
 
-pytestmark = [pytest.mark.story, pytest.mark.thorough, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.story, pytest.mark.thorough]
 
 WORKERS = {workers.SOLVER: "//Solver", workers.VERIFIER: "//Verifier"}
 SCRIPT = f"""

@@ -18,7 +18,7 @@ from tests.compat.builds import CURRENT, Build, are_workers_ready, wait_for, wor
 from tests.scenarios.frozen_task import SOURCE
 from tests.support.sealed import unpack_release
 
-pytestmark = [pytest.mark.story, pytest.mark.thorough, pytest.mark.timeout(600), pytest.mark.usefixtures("sealed_only")]
+pytestmark = [pytest.mark.story, pytest.mark.thorough, pytest.mark.usefixtures("sealed_only")]
 
 
 def start_node(processes: ChildProcesses, folder: Path) -> str:

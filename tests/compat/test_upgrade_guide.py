@@ -37,7 +37,6 @@ def get_finalized_number(client: Client) -> int:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
 @pytest.mark.usefixtures("sealed_only")
 def test_a_network_of_the_previous_release_upgrades_by_a_vote(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     propose, status, vote, watch = commands_under("By a vote", GUIDE).splitlines()

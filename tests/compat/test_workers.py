@@ -125,7 +125,6 @@ def wait_for_workers(client: Client) -> None:
 
 @pytest.mark.story
 @pytest.mark.thorough(except_cases=["exact"])
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("mode", ["exact", "tolerant"])
 def test_the_last_releases_workers_train_for_todays_submitter(tmp_path: Path, mode: str) -> None:
     train(tmp_path, THIS_BUILD, LAST_RELEASE, mode)
@@ -133,7 +132,6 @@ def test_the_last_releases_workers_train_for_todays_submitter(tmp_path: Path, mo
 
 @pytest.mark.story
 @pytest.mark.thorough
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("worker_release", [LAST_RELEASE, THIS_BUILD])
 def test_the_last_releases_submitter_has_its_task_trained(tmp_path: Path, worker_release: str) -> None:
     train(tmp_path, LAST_RELEASE, worker_release, "exact")
@@ -141,7 +139,6 @@ def test_the_last_releases_submitter_has_its_task_trained(tmp_path: Path, worker
 
 @pytest.mark.story
 @pytest.mark.thorough
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize(("solver", "verifier"), [(LAST_RELEASE, THIS_BUILD), (THIS_BUILD, LAST_RELEASE)])
 def test_workers_of_both_releases_play_a_dispute_to_its_end(tmp_path: Path, solver: str, verifier: str) -> None:
     file = tmp_path / "task.py"

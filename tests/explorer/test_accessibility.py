@@ -11,8 +11,6 @@ from tests.explorer.browser import PHONE, Browser
 from tests.explorer.conftest import Chain
 from tests.explorer.page_checks import MIXED_COMPONENTS
 
-pytestmark = pytest.mark.timeout(600)
-
 
 @pytest.fixture
 def paths(chain: Chain) -> list[str]:

@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.explorer.browser import NO_SOCKET, Browser
 from tests.explorer.recorded import RecordedNode
-
-pytestmark = pytest.mark.timeout(300)
 
 ALICE = "5GrwvaEF5zXb26Fz9rcQpDWS57CtERHpNehXCPcNoHGKutQY"
 """Substrate's sr25519 key //Alice. The addresses below are the same key's on other networks."""

@@ -26,8 +26,6 @@ from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.tiny import tiny_task, tolerant_task
 from tests.support.chain import secret_key_of
 
-pytestmark = pytest.mark.timeout(600)
-
 
 def plain(text: str) -> str:
     """Return an amount without its unit and separators, whether a page or the command line wrote it."""

@@ -9,8 +9,6 @@ import pytest
 from tests.explorer.browser import DESKTOP, NO_SOCKET, PHONE, Browser
 from tests.explorer.recorded import RecordedNode
 
-pytestmark = pytest.mark.timeout(300)
-
 SENTENCE = "A single false segment is caught with probability 30%; the solver then loses its fee and a stake."
 ASSURANCE = {"level": "sampled", "detection": "300000000", "loss": "72438560", "deterred": "8692627", "text": SENTENCE}
 LOSSES = "0x" + "ab" * 32

@@ -22,8 +22,6 @@ from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import secret_key_of
 
-pytestmark = pytest.mark.timeout(600)
-
 VERIFIERS = ("//Verifier1", "//Verifier2")
 SHORT_WEEK = {"disputes": {"clock_blocks": 70}, "market": {"verifier_search_blocks": 70}}
 

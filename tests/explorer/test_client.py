@@ -22,8 +22,6 @@ from solvent.runtime.salt import strip_salt
 from tests.explorer.browser import Browser
 from tests.support.node import running_node
 
-pytestmark = pytest.mark.timeout(300)
-
 ROOT = Path(__file__).resolve().parents[2]
 GUIDE = (ROOT / "docs" / "guides" / "clients.md").read_text("utf-8")
 VECTORS = json.loads((ROOT / "docs" / "vectors.json").read_text("utf-8"))

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
-
 from tests.explorer.browser import NO_SOCKET, PHONE, Browser
 from tests.explorer.recorded import RecordedNode
-
-pytestmark = pytest.mark.timeout(300)
 
 
 def pool_task(recorded: RecordedNode) -> tuple[dict[str, Any], dict[str, Any]]:

@@ -13,8 +13,6 @@ from tests.explorer.browser import DESKTOP, NO_SOCKET, PHONE, Browser
 from tests.explorer.page_checks import HOSTILE, U64_MAX
 from tests.explorer.recorded import RecordedNode, Refused
 
-pytestmark = pytest.mark.timeout(300)
-
 EXPECTED = (NO_SOCKET,)
 
 

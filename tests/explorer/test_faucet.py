@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
-
 from solvent.node.config import FAUCET_AMOUNT, FaucetConfig
 from solvent.node.keystore import development_signer
 from solvent.runtime.crypto import to_ss58
@@ -13,8 +11,6 @@ from solvent.runtime.pallets import balances
 from tests.explorer.browser import PHONE, Browser
 from tests.explorer.page_checks import fill, wait_for_text
 from tests.support.node import running_node
-
-pytestmark = pytest.mark.timeout(300)
 
 NEWCOMER = development_signer("Newcomer").public
 

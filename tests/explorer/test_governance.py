@@ -17,8 +17,6 @@ from tests.explorer.staged import StagedNode
 from tests.runtime.pallets.governance.referendum_history import ReferendumHistory
 from tests.support.chain import account
 
-pytestmark = pytest.mark.timeout(300)
-
 
 @pytest.fixture(scope="module")
 def one_governance_chain(one_browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> ReferendumHistory:

@@ -22,8 +22,6 @@ from tests.rpc.view import View
 from tests.scenarios.market import BALANCES, SUBMITTER
 from tests.support.chain import account
 
-pytestmark = pytest.mark.timeout(600)
-
 OWNER = to_ss58(account("//Owner"))
 RECEIVED = 999_997_483_215_021
 SENT = 1_000_000_001

@@ -11,8 +11,6 @@ from tests.rpc.market_chains import HolderAndJackpotChain
 from tests.scenarios.market import HOLDERS
 from tests.support.chain import account
 
-pytestmark = pytest.mark.timeout(600)
-
 NO_SOCKET = "WebSocket connection to"
 
 

@@ -8,8 +8,6 @@ from tests.explorer.browser import DESKTOP, PHONE, Browser
 from tests.explorer.page_checks import SELECTORS
 from tests.explorer.recorded import RecordedNode
 
-pytestmark = pytest.mark.timeout(300)
-
 COLLISIONS = (
     SELECTORS
     + r"""

@@ -9,8 +9,6 @@ from solvent.runtime.pallets import balances
 from tests.explorer.browser import Browser
 from tests.explorer.conftest import Chain
 
-pytestmark = pytest.mark.timeout(600)
-
 BOB = public_key(derive_seed("//Bob"))
 LOST_CONNECTION = ("WebSocket connection to", "ERR_CONNECTION_REFUSED")
 

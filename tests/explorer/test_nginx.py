@@ -19,7 +19,7 @@ from tests.explorer.page_checks import fill, wait_for_text
 from tests.support.nginx import NGINX, SHIPPED, running_nginx
 from tests.support.node import running_node
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.skipif(not NGINX, reason="needs nginx")]
+pytestmark = pytest.mark.skipif(not NGINX, reason="needs nginx")
 
 NEWCOMER = development_signer("Newcomer").public
 FETCH_BYTES = (

@@ -14,8 +14,6 @@ from tests.explorer.browser import Browser
 from tests.explorer.conftest import Chain
 from tests.explorer.recorded import RECORDING, record
 
-pytestmark = pytest.mark.timeout(600)
-
 VERIFIER, EVE = (to_ss58(public_key(derive_seed(suri))) for suri in ("//Verifier", "//Eve"))
 
 

@@ -11,8 +11,6 @@ from tests.rpc.absences import lose_validator, silence_worker
 from tests.rpc.state_node import StateNode
 from tests.runtime.market.presence_market import PresenceMarket
 
-pytestmark = pytest.mark.timeout(300)
-
 
 @pytest.mark.thorough(except_cases=["replaced"])
 @pytest.mark.parametrize(

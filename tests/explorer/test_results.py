@@ -12,8 +12,6 @@ from selenium.webdriver.common.keys import Keys
 from tests.explorer.browser import NO_SOCKET, PHONE, Browser
 from tests.explorer.recorded import RecordedNode
 
-pytestmark = pytest.mark.timeout(300)
-
 SCORE = {"status": "scored", "scorer": "classification", "metrics": {"accuracy": 0.96, "f1": None, "loss": 0.417}}
 BATCH_LOSS = 0.3689
 

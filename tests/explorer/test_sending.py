@@ -21,8 +21,6 @@ from tests.explorer.page_checks import fill, wait_for_text
 from tests.explorer.relay import Relay, relaying
 from tests.support.node import running_node
 
-pytestmark = pytest.mark.timeout(300)
-
 LOWER_FEE = SetParameters("fees", (Change("base", 50_000),))
 ALICE, BOB = public_key(derive_seed("//Alice")), public_key(derive_seed("//Bob"))
 

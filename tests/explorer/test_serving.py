@@ -5,15 +5,11 @@ from __future__ import annotations
 import struct
 from pathlib import Path
 
-import pytest
-
 from solvent.cli.ports import reserve_port
 from solvent.rpc.transport.settings import RpcSettings
 from tests.explorer.browser import HOST_NAME, NO_SOCKET, Browser
 from tests.explorer.recorded import RecordedNode
 from tests.support.node import running_node
-
-pytestmark = pytest.mark.timeout(300)
 
 
 def test_under_a_host_name_the_page_names_the_option_that_makes_it_work(window: Browser, tmp_path: Path) -> None:

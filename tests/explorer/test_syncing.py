@@ -6,15 +6,11 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 from tests.explorer.browser import NO_SOCKET, Browser
 from tests.explorer.recorded import RecordedNode
 from tests.explorer.staged import StagedNode
 from tests.rpc.market_chains import DisputedTaskChain
 from tests.rpc.warped import WarpedView
-
-pytestmark = pytest.mark.timeout(300)
 
 
 def test_a_syncing_node_says_so_until_it_has_caught_up(recorded: RecordedNode, window: Browser) -> None:

@@ -9,8 +9,6 @@ import pytest
 from tests.explorer.browser import NO_SOCKET, Browser
 from tests.explorer.recorded import RecordedNode
 
-pytestmark = pytest.mark.timeout(300)
-
 KEYS = {letter: f"5{letter * 46}" for letter in "ABCD"}
 
 

@@ -18,7 +18,7 @@ from solvent.bench.report import silent
 from solvent.cli.bench import command
 from tests.gpu.stand_in import StandIn, pytorch
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.thorough
 SOFTMAX, ROW_SUM, SGD = b"solvent_softmax", b"solvent_row_sum", b"solvent_sgd"
 """Kernels that go wrong. The last two change the state, where rounding may absorb one wrong bit of another."""
 

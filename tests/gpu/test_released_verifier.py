@@ -54,7 +54,6 @@ SCALES = {"ordinary": 0.1, "subnormal": 1e-41}
 
 
 @pytest.mark.thorough
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize(("values", "device"), [("ordinary", "cuda"), ("subnormal", "cuda"), ("subnormal", "cpu")])
 def test_a_released_verifier_passes_every_segment_of_a_transformer(
     values: str, device: str, gpu: StandIn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -26,7 +26,6 @@ def resident(network: Network) -> dict[str, float]:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
 def test_a_network_continues_while_one_of_its_validators_is_under_attack(tmp_path: Path) -> None:
     with running_network(tmp_path, validators=4) as network:
         network.until(lambda: network.all_final(10), "ten blocks are final on every node")

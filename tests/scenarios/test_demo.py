@@ -21,7 +21,7 @@ def test_the_demo_runs_its_whole_scenario(tmp_path: Path) -> None:
     """With only the packages that `./run demo` installs."""
     command = solvent_command("demo", "--json", "--output", str(tmp_path))
     environment = hide_other_packages("solvent[ml]", tmp_path / "site")
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=280, check=False)
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr[-4000:]
     document = json.loads(done.stdout)
     assert [task["status"] for task in document["tasks"]] == ["settled", "settled"]
@@ -51,7 +51,7 @@ def test_every_other_scenario_ends_as_it_promises(
 ) -> None:
     options = ("--steps", "40", "--output", str(tmp_path), "--keep", str(tmp_path))
     command = solvent_command("demo", "--scenario", story, "--json", *options)
-    done = subprocess.run(command, capture_output=True, text=True, timeout=280, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr[-4000:]
     (run,) = tmp_path.glob("run-*")
     require_sound_chain(run / "chain")

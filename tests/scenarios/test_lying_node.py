@@ -77,7 +77,7 @@ from tests.support.lying_node import OPERATOR, LyingNode, can_open, lying_before
 from tests.support.network import Network, running_network
 from tests.support.node import running_node
 
-pytestmark = [pytest.mark.story, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.story
 
 SUBMITTER = secret_key_of("//Submitter")
 READERS = ("//Solver", "//Verifier")

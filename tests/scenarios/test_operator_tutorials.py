@@ -18,7 +18,7 @@ from solvent.cli.processes import ChildProcesses, solvent_command
 from solvent.runtime.parameters import TOKEN
 from tests.support.terminals import assert_shown, blocks
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).resolve().parents[2]
 NODES = 5

@@ -107,7 +107,6 @@ def terminals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Termi
 
 
 @pytest.mark.story
-@pytest.mark.timeout(900)  # two trainings and three replays take a busy machine minutes
 def test_the_readmes_example_gives_the_same_bits_locally_in_a_replay_and_on_a_chain(terminals: Terminals) -> None:
     local_script, chain_script = readme_scripts()
     trained, verified, paid, compared = blocks(README, "text")

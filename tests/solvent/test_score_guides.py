@@ -14,7 +14,6 @@ REPLAYING = ROOT / "docs/guides/replaying.md"
 
 @pytest.mark.story
 @pytest.mark.thorough
-@pytest.mark.timeout(600)
 def test_the_guides_certify_a_score_and_replay_its_training(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     printed: dict[str, str] = {}  # both pages have the command with --task
     with open_terminals(tmp_path, monkeypatch) as terminals:
