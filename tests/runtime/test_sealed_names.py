@@ -48,6 +48,7 @@ FIRST_VERSIONS = {
     "pallets.governance": 2,
     "pallets.nonces": 2,
     "pallets.proofs.silence": 7,
+    "pallets.tasks.models": 8,
     "pallets.tasks.options:weigh_options": 4,
     "pallets.tasks.outlines": 8,
     "pallets.tasks.programs:weigh_plan": 8,
