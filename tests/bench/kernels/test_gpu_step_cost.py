@@ -79,6 +79,7 @@ def test_a_step_is_divided_into_attention_the_loss_and_the_rest_without_its_setu
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_the_command_needs_no_gpu_and_says_that_times_are_calculated(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gpu_step_cost, "SHAPES", {"tiny": Shape(300, 64, 96, 1, 1)})
     result = CliRunner().invoke(command, ["gpu", "--only", "cost"])

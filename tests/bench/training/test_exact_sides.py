@@ -92,6 +92,7 @@ def test_only_autocast_computes_in_bfloat16(side, dtype):
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_the_llama_has_the_parameters_of_smollm2_and_trains_only_adapters():
     with torch.device("meta"):
         assert sum(one.numel() for one in LLAMA.build().parameters() if not one.requires_grad) == 134_515_008

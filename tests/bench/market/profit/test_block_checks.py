@@ -113,6 +113,7 @@ def test_a_broken_invariant_shows_after_its_block() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["2"])
 @pytest.mark.parametrize("refusals", [1, 2])
 def test_an_honest_move_that_is_refused_twice_in_a_row_is_a_fault(refusals: int) -> None:
     spoiled: list[Record] = []
@@ -131,6 +132,7 @@ def test_an_honest_move_that_is_refused_twice_in_a_row_is_a_fault(refusals: int)
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["challenger"])
 @pytest.mark.parametrize("silent", Party)
 def test_a_timeout_that_would_fail_is_a_fault_although_nobody_times_out(
     silent: Party, monkeypatch: pytest.MonkeyPatch
@@ -149,6 +151,7 @@ def test_a_timeout_that_would_fail_is_a_fault_although_nobody_times_out(
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["8"])
 @pytest.mark.parametrize("extra_blocks", [7, 8])
 def test_a_move_may_get_seven_replays_and_no_block_more(extra_blocks: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The solver has one dispute and one job here, and a replay takes one block."""

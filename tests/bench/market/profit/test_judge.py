@@ -57,6 +57,7 @@ def test_a_verifiers_demands_are_excused_to_the_unit(balance: float) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_whistleblowers_demands_are_no_loss() -> None:
     setting = CHEATING_SOLVER._replace(roles=("solver", "verifier"))
     game = build_game(setting, ON_DEMAND, "no replay")
@@ -65,6 +66,7 @@ def test_a_whistleblowers_demands_are_no_loss() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_demand_that_costs_more_than_its_quote_is_a_loss(monkeypatch: pytest.MonkeyPatch) -> None:
     prepay = transaction_payment.prepay
     monkeypatch.setattr(disputes.fees, "prepay", lambda ctx, who, task, fee: prepay(ctx, who, task, fee + SLACK))
@@ -87,6 +89,7 @@ def test_what_another_accounts_call_puts_on_a_tab_is_a_loss(monkeypatch: pytest.
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["overstated0"])
 @pytest.mark.parametrize("overstated", [{"deterred": 1_000 * TOKEN}, {"deterred": 0, "detection": 0.001}])
 def test_odds_that_do_not_deter_a_false_segment_are_reported(
     overstated: dict[str, Any], monkeypatch: pytest.MonkeyPatch
@@ -103,6 +106,7 @@ def test_odds_that_do_not_deter_a_false_segment_are_reported(
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["cheats1"])
 @pytest.mark.parametrize(
     "cheats", list(permutations(["half of the replays, leaves if sampled", "passes false proofs"]))
 )
