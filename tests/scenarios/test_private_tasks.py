@@ -372,6 +372,7 @@ def test_a_submitter_that_cannot_pay_uploads_no_samples(market: Market) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_solver_that_withholds_its_states_loses_and_an_honest_one_settles_the_task(market: Market) -> None:
     market = market_with_holders(market)
     market.solver("//Mallory", "withhold")

@@ -63,6 +63,7 @@ def test_workers_with_room_for_one_task_take_another_and_are_paid_for_both() -> 
         assert list_paid(market, task) == set(ROLES)
 
 
+@pytest.mark.thorough(except_cases=["private"])
 @pytest.mark.parametrize("readers", [(), (SOLVER, VERIFIER, STRANGER)], ids=["public", "private"])
 def test_its_files_give_way_and_return_only_for_a_demand(readers: tuple[str, ...]) -> None:
     with resting(TERMS._replace(readers=readers)) as (market, task):

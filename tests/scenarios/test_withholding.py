@@ -90,6 +90,7 @@ def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_its_solver_p
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_holders_that_sign_for_a_withholding_solver_are_slashed_and_do_not_save_it(market: Market) -> None:
     """Most of the holders lie for the solver: they sign for the states, and have no chunk to post."""
     for number, suri in enumerate(HOLDERS):

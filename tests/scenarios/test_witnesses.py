@@ -26,6 +26,7 @@ def rich_pot(kind: type[Market], folder: Path, rarity: int) -> Market:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["RestartingMarket"])
 @pytest.mark.parametrize("kind", [Market, RestartingMarket])
 def test_a_forced_error_is_found_and_pays_the_jackpot_even_if_everybody_is_killed_all_the_time(
     tmp_path: Path, kind: type[Market]

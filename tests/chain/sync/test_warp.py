@@ -336,6 +336,7 @@ def test_a_false_history_is_not_kept(network: PassiveNetwork, lie: str) -> None:
     assert_whole(network, late)
 
 
+@pytest.mark.thorough
 def test_the_history_download_resumes_after_a_restart(network: PassiveNetwork) -> None:
     late = network.add("Late", warp=WARP_NOW)
     network.cut = lambda source, target: "Late" in (source, target) and not late.chain.is_warping

@@ -23,6 +23,7 @@ def wrong_result(step: int) -> Fault:
 
 
 @pytest.mark.extended(except_cases=["2-result"])
+@pytest.mark.thorough(except_cases=["1-pack", "2-result", "3-result"])
 @pytest.mark.parametrize("kind", ["result", "pack"])
 @pytest.mark.parametrize("step", [1, 2, 3])
 def test_a_cheat_loses_in_each_program(step: int, kind: str) -> None:
