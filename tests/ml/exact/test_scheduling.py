@@ -21,7 +21,7 @@ from tests.ml.exact.recomputation import assert_same_bits
 pytestmark = pytest.mark.extended
 
 
-@pytest.mark.thorough(except_cases=["causal-256 rows", "dropout-256 rows"])
+@pytest.mark.thorough(except_cases=["causal-256 rows"])
 @pytest.mark.parametrize("block_elements", [1, 512 * 600, 600 * 1024], ids=["256 rows", "512 rows", "whole heads"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_blocks_and_recomputation_change_no_bit(kind: str, block_elements: int) -> None:

@@ -154,7 +154,7 @@ LOSSES: dict[str, Loss] = {
 
 
 @pytest.mark.extended
-@pytest.mark.thorough(except_cases=["experts that are left out", "masked_select", "cross-entropy"])
+@pytest.mark.thorough(except_cases=["masked_select", "cross-entropy"])
 @pytest.mark.parametrize("name", [*MODELS, *LOSSES])
 def test_selections_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)

@@ -167,6 +167,7 @@ def test_a_matrix_exponential_follows_the_norm_of_each_matrix_in_a_batch() -> No
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["options0"])
 @pytest.mark.parametrize("options", [{}, {"reduction": "sum"}, {"zero_infinity": True, "blank": LETTERS - 1}])
 def test_a_speech_model_trains_as_in_double_precision(options: dict[str, object]) -> None:
     torch.manual_seed(4)

@@ -253,6 +253,7 @@ def test_a_uniform_draw_is_centred_on_zero_unless_the_weights_clearly_are_not() 
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["Dropout(p=0.5, inplace=True)", "Dropout2d(p=0.5, inplace=False)"])
 @pytest.mark.parametrize(
     "layer",
     [
@@ -309,6 +310,7 @@ def assert_follows_the_mode(path: Path, twin: nn.Module) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_exported_attention_drops_out_only_in_training(tmp_path: Path, samples: Path) -> None:
     records = {}
     for dropout in (0.0, 0.5):

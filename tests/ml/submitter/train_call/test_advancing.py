@@ -281,6 +281,7 @@ def test_a_restart_with_other_random_frozen_weights_loads_the_result(notebook: N
     assert len(notebook.tasks) == 1
 
 
+@pytest.mark.thorough
 def test_every_call_announces_a_known_difference(notebook: Notebook, capsys: pytest.CaptureFixture[str]) -> None:
     model = nn.Sequential(nn.AdaptiveAvgPool1d(1), nn.Flatten(), nn.Linear(4, 2))
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1, momentum=0.9)

@@ -126,6 +126,7 @@ def test_several_tasks_are_told_apart_and_an_id_with_another_rate_is_refused(
     assert len(notebook.tasks) == 2
 
 
+@pytest.mark.thorough
 def test_a_wrong_id_is_corrected_and_its_task_goes_to_its_own_script(
     notebook: Notebook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -160,6 +161,7 @@ def test_a_wrong_id_that_is_never_corrected_does_not_make_its_own_script_pay(
     assert len(notebook.tasks) == 1
 
 
+@pytest.mark.thorough
 def test_the_id_of_a_later_call_confirms_its_loop(notebook: Notebook, monkeypatch: pytest.MonkeyPatch) -> None:
     def train_loop(later_data: Any, later_epochs: int, **keywords: Any) -> str:
         torch.manual_seed(0)

@@ -91,6 +91,7 @@ def paying_as_0_6() -> Iterator[None]:
         path.write_text(json.dumps({key: stored[key] for key in keys} | {"is_released": False, "is_after_0_5": True}))
 
 
+@pytest.mark.thorough(except_cases=["shuffled"])
 @pytest.mark.parametrize("data", [(X, Y), RECORDED], ids=["shuffled", "recorded"])
 def test_a_seed_decides_the_bits_whatever_the_name_and_the_earlier_runs(notebook: Notebook, data: Any) -> None:
     first = train(notebook, build(1), data)
@@ -199,6 +200,7 @@ def test_the_seed_of_a_task_is_the_same_in_every_release_unless_the_request_has_
     assert [spec.seed for spec in notebook.tasks.values()] == [3243331418946818215, 5]
 
 
+@pytest.mark.thorough(except_cases=["build"])
 @pytest.mark.parametrize("build_member", [build, build_uploaded])
 def test_each_model_of_a_seeded_ensemble_is_trained_once(
     notebook: Notebook, build_member: Callable[[], nn.Module]
