@@ -270,6 +270,7 @@ def test_each_obstacle_shows_in_the_log_the_metrics_and_the_status(proxied: Prox
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["short deadline-True"])
 @pytest.mark.parametrize("has_index", [True, False])
 @pytest.mark.parametrize("proxied", [{"market": {"acceptance_blocks": 20}}], ids=["short deadline"], indirect=True)
 def test_a_fine_during_a_restart_is_reported_once_with_its_reason_and_cause(

@@ -46,6 +46,7 @@ def is_unpadded(bundle):
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["options0-False", "options4-True"])
 @pytest.mark.parametrize(
     ("options", "is_left"),
     [

@@ -121,6 +121,7 @@ def count_looping_nodes(length: int, folder: Path) -> int:
     return len(decode_program(compile_task(config, folder, may_compare=lambda _: False).record.train).nodes)
 
 
+@pytest.mark.thorough
 def test_the_advised_length_of_a_python_loop_allows_for_the_fixed_part(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
