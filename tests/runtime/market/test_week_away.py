@@ -104,7 +104,6 @@ def bet_blindly(homes: Homes) -> bytes:
 
 
 @pytest.mark.extended
-@pytest.mark.thorough(except_cases=["failed"])
 @pytest.mark.parametrize("status", ["failed", "disputing"])
 def test_an_accuser_that_returns_within_the_week_wins(homes: Homes, status: str) -> None:
     task = catch_cheat(homes, status)
@@ -152,7 +151,6 @@ def test_a_cheat_that_falls_silent_repays_the_audit_and_rewards_nobody(homes: Ho
 
 
 @pytest.mark.extended
-@pytest.mark.thorough(except_cases=["disputing"])
 @pytest.mark.parametrize("status", ["failed", "disputing"])
 def test_the_successor_of_an_accuser_that_stays_away_audits_its_segment(homes: Homes, status: str) -> None:
     false_segments = tuple(range(1, 11))
@@ -210,7 +208,6 @@ def test_a_bet_against_a_verifier_that_stays_away_wins_nothing(homes: Homes) -> 
 
 
 @pytest.mark.extended
-@pytest.mark.thorough
 def test_a_verifier_whose_clock_runs_out_is_not_called_a_liar(homes: Homes) -> None:
     catch_cheat(homes)
     homes.switch_off(WEEK - HOUR, VERIFIER)
@@ -283,7 +280,6 @@ def test_a_solver_answers_a_demand_after_almost_a_week_and_pays_for_it(homes: Ho
 
 
 @pytest.mark.extended
-@pytest.mark.thorough
 def test_a_solver_that_stays_away_from_a_demand_rewards_nobody(homes: Homes) -> None:
     task = demand_of_absent_solver(homes)
     homes.switch_off(WEEK + 2 * HOUR, SOLVER)
@@ -294,7 +290,6 @@ def test_a_solver_that_stays_away_from_a_demand_rewards_nobody(homes: Homes) -> 
 
 
 @pytest.mark.extended
-@pytest.mark.thorough
 def test_a_solver_that_answers_and_goes_off_keeps_the_rest_of_its_week(homes: Homes) -> None:
     task = demand_of_absent_solver(homes)
     (demand,) = list_demands(homes)
@@ -335,7 +330,6 @@ def test_a_verifier_that_stays_away_from_a_demand_is_replaced_and_the_proof_stan
 
 
 @pytest.mark.extended
-@pytest.mark.thorough
 def test_a_bet_on_a_verifier_that_fails_a_demand_is_refunded_without_a_successor(homes: Homes) -> None:
     task = demand_of_absent_verifier(homes)
     homes.step(first=[(SECOND, homes.rules.jackpot.Commit(task, account(VERIFIER), bytes(32)))])
