@@ -14,11 +14,16 @@ NGINX = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
 SHIPPED = (ROOT / "deploy" / "nginx.conf").read_text(encoding="utf-8")
 
 
-def write_configuration(folder: Path, port: int, node: str, site: str) -> Path:
-    """A site with this test's ports and certificate, inside the least that nginx needs around it."""
+def make_certificate(folder: Path) -> None:
+    """Write ``fullchain.pem`` and ``privkey.pem`` for 127.0.0.1."""
     key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256"  # browsers refuse Ed25519
     making = f"openssl req -x509 {key} -nodes -keyout privkey.pem -out fullchain.pem -subj /CN=test -addext"
     subprocess.run([*making.split(), "subjectAltName=IP:127.0.0.1"], cwd=folder, check=True, capture_output=True)
+
+
+def write_configuration(folder: Path, port: int, node: str, site: str) -> Path:
+    """A site with this test's ports and certificate, inside the least that nginx needs around it."""
+    make_certificate(folder)
     site = site.replace("listen 443", f"listen 127.0.0.1:{port}").replace("127.0.0.1:9944", node)
     site = site.replace("/etc/letsencrypt/live/node.example.org", str(folder))
     kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")

@@ -4,20 +4,25 @@ from __future__ import annotations
 
 import json
 import logging
+import shutil
 import socket
+import ssl
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 from websockets.frames import Close, Frame, Opcode
 from websockets.server import ServerProtocol
+from websockets.sync.client import ClientConnection
 
 from solvent.connection import websocket_client
 from solvent.connection.websocket_client import WebSocket
 from solvent.errors import BadAnswer, NodeUnreachable, RateLimited, SubscriptionEnded, WaitTimedOut
 from solvent.websocket import Subscription
+from tests.support.nginx import make_certificate
 
 PING = Frame(Opcode.PING, b"there?")
 NEWS = Frame(Opcode.TEXT, json.dumps({"params": {"subscription": "s", "result": "news"}}).encode())
@@ -148,3 +153,66 @@ def test_a_failed_handshake_is_explained(response: bytes, error: type[Exception]
 def test_a_server_that_never_answers_is_unreachable() -> None:
     with listening() as (_, url), pytest.raises(NodeUnreachable, match="timed out"):
         WebSocket(url, 0.05)
+
+
+@pytest.fixture
+def tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ssl.SSLContext:
+    """A server's context that clients trust. It sends session tickets as soon as a client has connected."""
+    if not shutil.which("openssl"):
+        pytest.skip("needs openssl")
+    make_certificate(tmp_path)
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "fullchain.pem"))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.load_cert_chain(tmp_path / "fullchain.pem", tmp_path / "privkey.pem")
+    return context
+
+
+def test_a_tls_connection_is_never_written_while_it_is_read(
+    tls: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    has_begun_reading, busy, overlaps = threading.Event(), threading.Lock(), []
+
+    def watch(name: str) -> None:
+        method = getattr(ssl.SSLSocket, name)
+
+        def watched(link, *args):
+            if link.server_side:
+                return method(link, *args)
+            if not busy.acquire(blocking=False):
+                overlaps.append(name)
+                return method(link, *args)
+            has_begun_reading.set()
+            try:
+                return method(link, *args)
+            finally:
+                busy.release()
+
+        monkeypatch.setattr(ssl.SSLSocket, name, watched)
+
+    def shake_hands_late(*args, handshake=ClientConnection.handshake):
+        assert has_begun_reading.wait(30)
+        handshake(*args)
+
+    watch("read")
+    watch("send")
+    monkeypatch.setattr(ClientConnection, "handshake", shake_hands_late)
+    with listening() as (listener, url), ThreadPoolExecutor(1) as pool:
+        opening = pool.submit(WebSocket, url.replace("http", "https"), 30.0)
+        with tls.wrap_socket(listener.accept()[0], server_side=True) as link:
+            server = Server(link)
+            server.accept()
+            with opening.result() as websocket:
+                websocket.send("question")
+                assert server.read() == Frame(Opcode.TEXT, b"question")
+                server.send(Frame(Opcode.TEXT, b"answer" * 20_000))
+                assert websocket.receive(30) == "answer" * 20_000
+    assert overlaps == []
+
+
+@pytest.mark.extended
+def test_a_tls_server_that_never_answers_is_unreachable(tls: ssl.SSLContext) -> None:
+    with listening() as (listener, url), ThreadPoolExecutor(1) as pool:
+        opening = pool.submit(WebSocket, url.replace("http", "https"), 3.0)
+        with tls.wrap_socket(listener.accept()[0], server_side=True), pytest.raises(NodeUnreachable):
+            opening.result(30)
