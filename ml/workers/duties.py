@@ -22,7 +22,7 @@ from solvent.runtime.pallets.proofs import Audit, AuditStatus, Board, BoardPhase
 from solvent.runtime.pallets.tasks import Task, TaskStatus
 
 Action = (
-    Literal["accept", "dispute", "defend", "deliver states", "restore states", "wake"]  # of several roles
+    Literal["accept", "dispute", "defend", "deliver states", "restore states"]  # of several roles
     | Literal["train", "answer reports", "republish"]  # of a solver
     | Literal["profile", "audit", "give verdict", "open dispute", "open witness", "expose witness"]  # of a verifier
     | Literal["challenge magnitude", "take share"]

@@ -10,7 +10,7 @@ from solvent.errors import ExtrinsicExpired, InsufficientBalance, SubmissionRefu
 from solvent.extrinsics.balance_checks import require_balance
 from solvent.extrinsics.default_bonds import choose_default_bond
 from solvent.ml.exact.speed import promise_speed
-from solvent.ml.workers.admission.resting import list_resting, list_unstaked
+from solvent.ml.workers.admission.resting import list_irreplaceable, list_resting, list_unstaked
 from solvent.ml.workers.outage.finishing import is_finishing
 from solvent.ml.workers.resources.compute import Supply
 from solvent.ml.workers.resources.limits import UNLIKELY_REACHED, Limits
@@ -372,6 +372,7 @@ def refresh_registration(
     session.prefetch(workers.LOCKS, ((session.account, task_id) for task_id in jobs))
     resting = list_resting(session, role)
     active = tuple(task_id for task_id in jobs if task_id not in resting or has_work(task_id))
+    session.reservations.irreplaceable = list_irreplaceable(session, role)  # before `hold` releases them
     held = session.reservations.held
     session.hold([task_id for task_id in active if task_id in record.jobs or task_id in held])  # others must `wake`
     for task_id in session.metrics.note_jobs(jobs):

@@ -30,14 +30,14 @@ from solvent.ml.training.checkpoints.store import Manifest, encode_manifest
 from solvent.ml.training.proof import Blobs, checkpoint_steps, upload_manifest, upload_proof
 from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.workers.admission.declining import prepare_or_decline
-from solvent.ml.workers.admission.resting import list_unstaked, must_wake, wake
+from solvent.ml.workers.admission.resting import list_unstaked, plan_or_wake
 from solvent.ml.workers.admission.resuming import readmit, reserve_disputes
 from solvent.ml.workers.admission.upload_room import require_upload_room
 from solvent.ml.workers.audit.dispute_loop import Player, play_disputes
 from solvent.ml.workers.audit.lost_states import ProofStore
 from solvent.ml.workers.audit.withheld_checkpoints import AGAIN_SECONDS, StateMissing, deliver
 from solvent.ml.workers.auditor import Auditor
-from solvent.ml.workers.duties import URGENT, Action, Duty, list_solver_duties, list_storage_duties
+from solvent.ml.workers.duties import Action, Duty, list_solver_duties, list_storage_duties
 from solvent.ml.workers.inputs.kept_activations import KeptActivations
 from solvent.ml.workers.inputs.own_start import find_own_start, link_start
 from solvent.ml.workers.inputs.private_tasks import (
@@ -50,7 +50,7 @@ from solvent.ml.workers.inputs.private_tasks import (
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
-from solvent.ml.workers.service.agenda import Assignments, Attempts, do_first, do_unless, plan_jobs, start_jobs
+from solvent.ml.workers.service.agenda import Assignments, Attempts, do_first, do_unless, start_jobs
 from solvent.ml.workers.service.jobs import ThreadedJobs, Work
 from solvent.ml.workers.service.session import CallFailed, Session
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
@@ -136,7 +136,7 @@ class Solver(HasStrategy):
         proved = [task_id for task_id, task in own_tasks.items() if task.status in CHECKED]
         self.session.prefetch(proofs.PROOFS, proved)
 
-        planned = plan_jobs(self.session, own_tasks, self._list_duties, self._perform)
+        planned = plan_or_wake(self.session, ROLE, own_tasks, self._list_duties, self._perform)
         admitted = [task_id for task_id in proved if task_id in self._admitted]
         self._serve_states([*admitted, *filter(self._serves_resting, list_unstaked(self.session, ROLE))])
         return start_jobs(self.session.jobs, planned)
@@ -144,9 +144,6 @@ class Solver(HasStrategy):
     def _list_duties(self, entry: TaskEntry) -> Iterator[Duty]:
         """Reserve room for a task that this worker owes, and yield its duties."""
         task = entry.task
-        if must_wake(self.session, ROLE, entry.id):
-            yield Duty("wake", URGENT)
-            return
         self.session.metrics.duties[entry.id] = FINED_FOR.get(task.status, "")
         self.session.metrics.compute_deadlines[entry.id] = task.deadline if task.status == TRAINING else 0
         if task.status != ASSIGNED and task.status in LIVE:
@@ -164,7 +161,6 @@ class Solver(HasStrategy):
         if task is None or (duty.status and task.status != duty.status):
             return False
         handlers: dict[Action, Callable[[bytes, Task], bool]] = {
-            "wake": self._wake,
             "accept": self._accept,
             "train": self._train_while_own,
             "answer reports": self._answer_reports,
@@ -259,9 +255,6 @@ class Solver(HasStrategy):
             task_inputs.find(task_inputs.left_out)
         else:
             task_inputs.start()
-
-    def _wake(self, task_id: bytes, task: Task) -> bool:
-        return wake(self.session, TaskEntry(task_id, task), trains=True)
 
     def _accept(self, task_id: bytes, task: Task) -> bool:
         def prepare() -> None:

@@ -14,7 +14,7 @@ from functools import partial
 
 from solvent.ml.workers.admission.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.admission.demand_costs import are_demands_too_expensive
-from solvent.ml.workers.admission.resting import must_wake, wake
+from solvent.ml.workers.admission.resting import plan_or_wake
 from solvent.ml.workers.admission.resuming import reserve_disputes
 from solvent.ml.workers.audit.replaying import ReplayedStates
 from solvent.ml.workers.audit.withheld_checkpoints import (
@@ -27,13 +27,13 @@ from solvent.ml.workers.audit.withheld_checkpoints import (
 )
 from solvent.ml.workers.audit.witnesses import ShareWitness, Witness, forcing_secret, secret_of
 from solvent.ml.workers.auditor import Auditor
-from solvent.ml.workers.duties import AUDIT_ACTIONS, URGENT, Action, Duty, list_audit_duties, list_profile_duties
+from solvent.ml.workers.duties import AUDIT_ACTIONS, Action, Duty, list_audit_duties, list_profile_duties
 from solvent.ml.workers.inputs.kept_activations import KeptActivations
 from solvent.ml.workers.inputs.private_tasks import blobs_of
 from solvent.ml.workers.proved_task import ProvedTask, TaskEntry
 from solvent.ml.workers.registration import Offer, pause, refresh_registration
 from solvent.ml.workers.resources.limits import TaskRefused
-from solvent.ml.workers.service.agenda import Assignments, Attempts, do_first, plan_jobs, start_jobs
+from solvent.ml.workers.service.agenda import Assignments, Attempts, do_first, start_jobs
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.open_disputes import list_open_disputes
 from solvent.ml.workers.service.session import Session, read_options
@@ -58,6 +58,7 @@ from solvent.runtime.pallets.proofs.storage import (
     REPLACED,
     REVEALING,
     SEALED,
+    WINDOW,
 )
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT
@@ -106,7 +107,7 @@ class Verifier(HasStrategy):
         for task_id, height in list(self._too_large.items()):
             if self.session.wake_timer.has_reached(self.session.chain, height):
                 del self._too_large[task_id]
-        task_ids = refresh_registration(self.session, ROLE, self.offer, self._wants_share)
+        task_ids = refresh_registration(self.session, ROLE, self.offer, self._has_work)
         read = self.session.chain.read
         own_tasks: dict[bytes, Task] = {task_id: task for task_id in task_ids if (task := read(tasks.TASKS, task_id))}
         self._forget(self._attempts.update(own_tasks))
@@ -114,13 +115,11 @@ class Verifier(HasStrategy):
         self.session.prefetch(
             profiles.PROFILES, (profiles.ProfileKey(task_id, self.session.account) for task_id in task_ids)
         )
-        return start_jobs(self.session.jobs, plan_jobs(self.session, own_tasks, self._list_duties, self._perform))
+        planned = plan_or_wake(self.session, ROLE, own_tasks, self._list_duties, self._perform)
+        return start_jobs(self.session.jobs, planned)
 
     def _list_duties(self, entry: TaskEntry) -> Iterator[Duty]:
         """Reserve room for a profile or an audit that this worker owes, and yield its duties."""
-        if must_wake(self.session, ROLE, entry.id):
-            yield Duty("wake", URGENT)
-            return
         profile = self.session.chain.read(profiles.PROFILES, profiles.ProfileKey(entry.id, self.session.account))
         if profile is not None:
             if profile.status in AT_WORK and profile.status != profiles.DRAWN:
@@ -141,15 +140,8 @@ class Verifier(HasStrategy):
 
     def _perform(self, entry: TaskEntry, duty: Duty) -> bool:
         """Do a duty, unless the job before this one just did it. Return whether anything was done."""
-        if duty.action == "wake":
-            return self._wake(entry)
         handlers = {"profile": self._profile, "audit": self._audit}
         return handlers[duty.action](entry.id, duty.status)
-
-    def _wake(self, entry: TaskEntry) -> bool:
-        audit = self._read_audit(entry.id)
-        reserve_states = partial(self.auditor.reserve_unfetched, segments=len(audit.required) if audit else 0)
-        return wake(self.session, entry, trains=False, reserve_more=reserve_states)
 
     def _audit(self, task_id: bytes, status: str) -> bool:
         task = read_task(self.session.chain, task_id)
@@ -403,13 +395,16 @@ class Verifier(HasStrategy):
     def _roots(self, proved: ProvedTask, segments: Sequence[int]) -> Sequence[bytes]:
         return self.auditor.roots(proved, segments)
 
-    def _wants_share(self, task_id: bytes) -> bool:
-        """Return whether a resting task should wake, so that this verifier can take a share of its full audit."""
+    def _has_work(self, task_id: bytes) -> bool:
+        """Return whether a resting task should wake, to challenge a magnitude or to take a share of its full audit."""
         task = self.session.chain.read(tasks.TASKS, task_id)
         audit = self._read_audit(task_id)
-        if task is None or audit is None or task_id in self._too_large:
+        if task is None or audit is None:
             return False
-        return bool(self._find_share(task_id, task, audit))
+        is_in_window = self.session.chain.read(proofs.AUDITS, task_id).phase == WINDOW
+        if is_in_window and self.auditor.magnitude_checker.find(task_id, task.attempt) is not None:
+            return True
+        return task_id not in self._too_large and bool(self._find_share(task_id, task, audit))
 
     def _find_share(self, task_id: bytes, task: Task, audit: Audit) -> Sequence[int]:
         """Return the segments of a share for which no verifier was found, if bond and terms allow taking it."""

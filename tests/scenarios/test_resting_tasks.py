@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -13,11 +14,12 @@ from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.workers.outage.finishing import ask_to_finish
 from solvent.ml.workers.outage.switching_off import build_outlook
 from solvent.ml.workers.registration import refresh_registration
-from solvent.ml.workers.resources.limits import Limits, Need
+from solvent.ml.workers.resources.limits import Limits, Need, NoRoom
 from solvent.ml.workers.service.session import HasLeft
 from solvent.runtime.pallets import disputes, proofs, tasks, workers
 from solvent.runtime.parameters import TOKEN
 from tests.runtime.pallets.blobs.preset_markets import SOLVER, STRANGER, SUBMITTER, VERIFIER, playing
+from tests.scenarios.understated_task import OverstatingStrategy
 from tests.support.chain import account
 
 pytestmark = pytest.mark.extended
@@ -28,13 +30,17 @@ ROOM = Limits(2**30, 2**28)
 
 
 @contextmanager
-def resting(terms: TaskTerms = TERMS) -> Iterator[tuple[PalletMarket, bytes]]:
+def resting(
+    terms: TaskTerms = TERMS, strategy: type[SolverStrategy] = SolverStrategy
+) -> Iterator[tuple[PalletMarket, bytes]]:
     """Yield a market, and a task that one verifier has passed and whose second verifier has left."""
     with playing("testnet", disputes={"clock_blocks": 700}, market={"verifier_search_blocks": 100}) as market:
         market.verifier(STRANGER)
         if terms.mode == tasks.TOLERANT:
             market.solver(SOLVER, bond=19_000 * TOKEN)
-            market.set_conduct(SOLVER, solver=SolverStrategy())  # with PyTorch's kernels, unlike the harness's default
+            market.set_conduct(SOLVER, solver=strategy())  # with PyTorch's kernels, unlike the harness's default
+            for name in (VERIFIER, STRANGER) if terms.readers else ():  # a private task locks at most half a bond
+                market.verifier(name, bond=19_000 * TOKEN)
         market.play(lambda: False, 4)
         task = market.submit(SUBMITTER, terms._replace(verifiers=2))
         market.run_to_status(task, "training")
@@ -85,6 +91,29 @@ def test_its_files_give_way_and_return_only_for_a_demand(readers: tuple[str, ...
         assert not market.workers[SOLVER].session.reservations.reserved_memory()
         market.verifier(STRANGER)
         assert list_paid(market, task) == set(ROLES)
+
+
+@pytest.mark.thorough
+def test_its_data_is_served_although_its_manifest_is_lost() -> None:
+    with resting() as (market, task):
+        data = market.task(task).spec.data_blob
+        del market.hosts.blobs[data], market.hosts.blobs[proofs.PROOFS.get(market.state, task).manifest]
+        market.restart(SOLVER)
+        market.workers[SOLVER].session.chain.missed.add(data)  # as its node notes a later verifier's request
+        market.run(lambda: data in market.hosts.blobs, 10)
+        market.verifier(STRANGER)
+        assert list_paid(market, task) == set(ROLES)
+
+
+@pytest.mark.thorough
+def test_a_verifier_wakes_to_challenge_a_magnitude() -> None:
+    with resting(TOLERANT, OverstatingStrategy) as (market, task):
+        market.verifier(STRANGER)
+        market.set_conduct(STRANGER, filter=lambda _, call: None if isinstance(call, disputes.Commit) else call)
+        market.run(lambda: market.task(task).status in ("settled", "failed"), 2000)
+        record = market.task(task)
+        assert record.status == "failed"
+        assert any(payment.account == account(VERIFIER) for payment in record.payments)
 
 
 def test_finishing_and_switching_off_do_not_wait_for_it() -> None:
@@ -172,9 +201,18 @@ def test_a_verifier_does_not_wake_without_room_for_its_states() -> None:
 
 
 @pytest.mark.thorough
-def test_a_tolerant_task_is_paid_while_its_solver_has_the_files() -> None:
+def test_a_tolerant_task_keeps_its_disk_and_is_paid_after_a_demand() -> None:
     with resting(TOLERANT) as (market, task):
-        market.restart(SOLVER)
+        market.restart(SOLVER, ROOM, loses_blobs=True)
+        market.play(lambda: False, 4)
+        reservations = market.workers[SOLVER].session.reservations
+        spare = ROOM.disk - tasks.FOOTPRINTS.get(market.state, task).of(workers.SOLVER).disk
+        used = reservations.used_disk()
+        with pytest.raises(NoRoom, match=r"--max-disk.*1 other task"):
+            reservations.admit(bytes(32), Need(0, spare + 1))
+        reservations.admit(bytes(32), Need(ROOM.memory, spare))
+        assert reservations.used_disk() == used
+
         demand(market, task)
         market.run(lambda: market.task(task).status != "disputed", 20)
         market.verifier(STRANGER)
@@ -182,16 +220,22 @@ def test_a_tolerant_task_is_paid_while_its_solver_has_the_files() -> None:
 
 
 @pytest.mark.thorough
-def test_a_tolerant_task_whose_files_gave_way_costs_its_pay_and_no_stake() -> None:
+def test_deleting_a_tolerant_tasks_folder_frees_its_disk() -> None:
     with resting(TOLERANT) as (market, task):
         market.restart(SOLVER, ROOM)
+        session = market.workers[SOLVER].session
+        shutil.rmtree(session.folder / task.hex())
         market.play(lambda: False, 4)
-        market.workers[SOLVER].session.reservations.admit(bytes(32), Need(ROOM.memory, ROOM.disk))
-        market.restart(SOLVER, loses_blobs=True)
-        wealth = market.wealth(SOLVER)
-        demand(market, task)
-        record = market.run_until(task, "failed", blocks=2000)
-        assert not record.slashes
-        assert wealth - TOKEN < market.wealth(SOLVER) <= wealth
-        (refusal,) = set(list_refusals(market, SOLVER))
-        assert refusal.startswith("StateLost")
+        session.reservations.admit(bytes(32), Need(0, ROOM.disk))
+        assert not session.reservations.used_disk()
+
+
+@pytest.mark.thorough
+def test_a_private_tolerant_task_has_paid_its_solver_and_gives_way() -> None:
+    with resting(TOLERANT._replace(readers=(SOLVER, VERIFIER, STRANGER))) as (market, task):
+        assert account(SOLVER) in {payment.account for payment in market.task(task).payments}
+        market.restart(SOLVER, ROOM)
+        market.play(lambda: False, 4)
+        session = market.workers[SOLVER].session
+        session.reservations.admit(bytes(32), Need(0, ROOM.disk))
+        assert not (session.folder / task.hex()).exists()

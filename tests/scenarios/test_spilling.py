@@ -44,6 +44,14 @@ def test_a_spilled_task_computes_on_disk_also_after_a_restart(tmp_path: Path) ->
     assert not spilled.any()
 
 
+def test_a_spilled_task_that_is_not_owed_returns_only_within_the_limits(tmp_path: Path) -> None:
+    reservations = fill(tmp_path, disk=120)
+    reservations.admit(REAL, Need(80, 10, stake=6))
+    reservations.hold([REAL])
+    with pytest.raises(NoRoom, match="disk"):
+        reservations.admit(DUST, Need(100, 11))
+
+
 def test_a_task_keeps_its_memory_if_it_stakes_as_much_is_at_work_or_has_no_disk(tmp_path: Path) -> None:
     with pytest.raises(NoRoom, match="memory"):
         fill(tmp_path).admit(REAL, Need(80, 10, stake=5))

@@ -7,23 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from solvent.ml.adversaries.leaps import MisstatingTracer
-from solvent.ml.adversaries.solvers import SolverStrategy
-from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.devices import DeviceMissing
-from solvent.ml.tolerant.magnitudes import MagnitudeMeter
-from solvent.ml.training.replay import Runner, State
+from solvent.ml.training.replay import Runner
 from solvent.ml.workers.inputs.task_inputs import TaskInputs
 from solvent.runtime.pallets import disputes, proofs, reports
 from solvent.runtime.pallets.disputes import CHALLENGER_WON
-from solvent.runtime.vm.job import Job
 from tests.scenarios.market import SHORT_CLOCKS, DirectChain, Market
 from tests.scenarios.tiny import long_task, tolerant_task
-from tests.scenarios.understated_task import VERIFIER1, VERIFIER2, WHISTLE, understate_unseen
+from tests.scenarios.understated_task import VERIFIER1, VERIFIER2, WHISTLE, OverstatingStrategy, understate_unseen
 from tests.support.chain import account
 
 SOLVER1, MALLORY = account("//Solver1"), account("//Mallory")
-INFINITY = 0x7F800000
 TENTH, TENTHOUSANDTH = 100_000_000, 100_000
 
 
@@ -168,16 +162,6 @@ def test_a_leap_that_its_solver_understates_is_refuted_without_a_replay(market: 
     assert (verdict.reason, verdict.evidence.opcode) == ("wrong_result", "MUL_F32")
     assert market.slashes(name) == {MALLORY: market.task(name).estimate.solver_lock}
     assert market.payments(name)[WHISTLE, "challenger"] == market.task(name).estimate.solver_lock // 2
-
-
-class OverstatingStrategy(SolverStrategy):
-    """Trains rightly, and has the first segment audited in the place of another one by overstating it."""
-
-    def magnitudes(self, materials: TaskInputs, moved: tuple[int, ...]) -> tuple[int, ...]:
-        return (INFINITY, *moved[1:])
-
-    def measurement(self, ruler: MagnitudeMeter, job: Job, state: State, magnitude: int) -> ExecutorTracer:
-        return MisstatingTracer(ruler, job, state, magnitude)
 
 
 @pytest.mark.extended

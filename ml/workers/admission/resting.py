@@ -3,19 +3,25 @@
 Such a task may never end, and only a fee depends on it. So it has no reservation and no duties, its files give way to
 new tasks, and a worker that finishes does not wait for it. If its proof is contested, it *wakes* as soon as there is
 room, and the worker recovers what was deleted. Waking never exceeds the limits, which would endanger jobs with stakes.
+
+Only the disk of a task whose solver could not recover its checkpoints stays reserved (`list_irreplaceable`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from functools import partial
 
 from solvent.ml.dispute.costs import compute_overhead
-from solvent.ml.workers.inputs.task_inputs import TaskInputs, admit_task
+from solvent.ml.workers.admission.audit_room import bound_states
+from solvent.ml.workers.duties import URGENT, Duty
+from solvent.ml.workers.inputs.task_inputs import measure_task, reserve_task
 from solvent.ml.workers.outage.obligations import is_resting
 from solvent.ml.workers.proved_task import TaskEntry
-from solvent.ml.workers.resources.limits import NoRoom
+from solvent.ml.workers.service.agenda import PlannedJob, plan_jobs
 from solvent.ml.workers.service.session import Session
-from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets import groups, proofs, tasks, workers
 
 
 def list_unstaked(session: Session, role: str) -> tuple[bytes, ...]:
@@ -31,23 +37,60 @@ def list_resting(session: Session, role: str) -> set[bytes]:
     return {task_id for task_id in unstaked if is_resting(session.chain.read, session.account, role, task_id)}
 
 
-def must_wake(session: Session, role: str, task_id: bytes) -> bool:
-    """Return whether a task has rested, and needs `wake` before any other duty."""
-    return task_id not in session.reservations.held and task_id in list_unstaked(session, role)
+def list_irreplaceable(session: Session, role: str) -> dict[bytes, int]:
+    """Return the unstaked tasks whose pay depends on files that cannot be recomputed, with their bytes of disk.
+
+    That is a task's whole footprint, so that such tasks cannot keep each other from waking. A private task has paid its
+    solver already, and its submitter could make it rest for ever at will. A verifier fetches its states again.
+    """
+    if role != workers.SOLVER:
+        return {}
+    read = session.chain.read
+    disk_by_task = {}
+    for task_id in list_unstaked(session, role):
+        task: tasks.Task | None = read(tasks.TASKS, task_id)
+        if task is None or task.spec.mode != tasks.TOLERANT or read(groups.READERS, task_id) is not None:
+            continue
+        footprint: tasks.Footprint | None = read(tasks.FOOTPRINTS, task_id)
+        if footprint is not None and (session.folder / task_id.hex()).exists():
+            disk_by_task[task_id] = footprint.of(role).disk
+    return disk_by_task
 
 
-def wake(
-    session: Session, entry: TaskEntry, trains: bool, reserve_more: Callable[[TaskInputs], None] = lambda inputs: None
-) -> bool:
+def plan_or_wake(
+    session: Session,
+    role: str,
+    own_tasks: Mapping[bytes, tasks.Task],
+    list_duties: Callable[[TaskEntry], Iterable[Duty]],
+    perform: Callable[[TaskEntry, Duty], bool],
+) -> list[PlannedJob]:
+    """Return the jobs of `plan_jobs`, but for a task that has rested only the one that wakes it."""
+    rested = set(list_unstaked(session, role)) - session.reservations.held
+    awake = {task_id: task for task_id, task in own_tasks.items() if task_id not in rested}
+    waking = [
+        PlannedJob(task_id, partial(wake, session, role, TaskEntry(task_id, task)), URGENT)
+        for task_id, task in own_tasks.items()
+        if task_id in rested
+    ]
+    return [*plan_jobs(session, awake, list_duties, perform), *waking]
+
+
+def wake(session: Session, role: str, entry: TaskEntry) -> bool:
     """Reserve all that a task needs, within the limits, or nothing. Raises `NoRoom`.
 
-    It is a job of its own, since it checks the task's programs, and may fail for days.
+    It is a job of its own, since it checks the task's programs, and may fail for days. It makes a single reservation,
+    since a turn that finds the task held reserves whatever is missing, even beyond the limits.
     """
-    task_inputs = admit_task(session, entry.id, entry.spec, trains, is_taken=False)
-    try:
-        session.reservations.reserve_overhead(entry.id, compute_overhead(task_inputs.workloads))
-        reserve_more(task_inputs)
-    except NoRoom:
-        session.reservations.release(entry.id)
-        raise
+    trains = role == workers.SOLVER
+    task_inputs, need = measure_task(session, entry.id, entry.spec, trains)
+    states = 0 if trains else bound_states(session, task_inputs, _count_required(session, entry.id))
+    need = replace(need, disk=need.disk + states, states=states, overhead=compute_overhead(task_inputs.workloads))
+    reserve_task(session, task_inputs, need, is_taken=False)
     return True
+
+
+def _count_required(session: Session, task_id: bytes) -> int:
+    """Return how many segments this verifier's audit of a task must cover."""
+    board: proofs.Board | None = session.chain.read(proofs.AUDITS, task_id)
+    audits = board.audits if board else ()
+    return max((len(audit.required) for audit in audits if audit.verifier == session.account), default=0)

@@ -17,6 +17,7 @@ from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import ExactRunner, StepRunner, replay, replay_forward, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
+from solvent.ml.workers.admission.audit_room import bound_states, measure_states
 from solvent.ml.workers.admission.resuming import readmit
 from solvent.ml.workers.audit.lost_states import StateLost, recompute_end
 from solvent.ml.workers.audit.result_cache import ResultCache, roots_note
@@ -27,12 +28,9 @@ from solvent.ml.workers.inputs.private_tasks import require_real_proof
 from solvent.ml.workers.inputs.task_inputs import TaskInputs, fetch_task_inputs
 from solvent.ml.workers.proved_task import ProvedTask
 from solvent.ml.workers.service.session import Session, read_options
-from solvent.runtime.commitments import tensor_bytes
-from solvent.runtime.pallets import proofs, system, tasks
+from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs import Audit, Proof
 from solvent.runtime.pallets.tasks import TaskSpec, claim_of
-from solvent.runtime.pallets.tasks.footprints import FILE_HEADER
-from solvent.runtime.pallets.tasks.pricing import count_audited
 
 T = TypeVar("T")
 RunnerOf = Callable[[TaskInputs, int], StepRunner]
@@ -67,14 +65,9 @@ class Replayer:
         """Reserve room for a job that this account owes, and the states of at least so many ``segments``, if this
         process has not. Nothing is downloaded."""
         if task_id not in self._owed and task_id not in self._task_inputs:
-            self.reserve_unfetched(readmit(self.session, task_id, spec, trains=False), segments, is_taken=True)
+            task_inputs = readmit(self.session, task_id, spec, trains=False)
+            self.session.reservations.keep(task_id, bound_states(self.session, task_inputs, segments), is_taken=True)
         self._owed.add(task_id)
-
-    def reserve_unfetched(self, task_inputs: TaskInputs, segments: int, is_taken: bool = False) -> None:
-        """Reserve the disk for an audit's states as `reserve_states` does, but without downloading anything."""
-        if task_inputs.start_state is not None and task_inputs.start_state.sealed:
-            task_inputs = replace(task_inputs, may_be_partial=False)  # only a download shows what is frozen
-        self._reserve_states(task_inputs, is_taken, segments)
 
     def prepare(self, task_id: bytes, spec: TaskSpec) -> None:
         """Fetch what a replay needs, before accepting the job. Raises `TaskRefused` if it does not fit."""
@@ -234,17 +227,8 @@ class Replayer:
         :param least: a lower bound on the audit's number of segments.
         :raises TaskRefused: if they do not fit, unless the audit ``is_taken``.
         """
-        self._reserve_states(self.inputs_of(task_id, spec), is_taken, least)
-
-    def _reserve_states(self, task_inputs: TaskInputs, is_taken: bool, least: int) -> None:
-        task_id = task_inputs.task
-        spec = task_inputs.spec
-        market = self.session.chain.read(system.PARAMETERS).market
-        audited = max(count_audited(spec, market, read_options(self.session, task_id)), least)
-        count = 2 * audited if spec.mode == tasks.TOLERANT else audited + 1  # a standstill may be required, too
-        frozen = {tensor.name for tensor in task_inputs.left_out}
-        size = sum(tensor_bytes(*kind) for key, kind in task_inputs.layout.items() if key not in frozen)
-        self.session.reservations.keep(task_id, min(count, tasks.segment_count(spec)) * (size + FILE_HEADER), is_taken)
+        states = measure_states(self.session, self.inputs_of(task_id, spec), least)
+        self.session.reservations.keep(task_id, states, is_taken)
 
     def keep_state(self, proved: ProvedTask, segment: int, state: Tensors, is_disputed: bool = False) -> None:
         """Keep the state before a segment until the task is over. Raises `NoRoom`, unless it ``is_disputed`` or

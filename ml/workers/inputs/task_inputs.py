@@ -42,7 +42,7 @@ from solvent.ml.workers.inputs.private_tasks import SAMPLES_FILE, blobs_of, migr
 from solvent.ml.workers.inputs.start_state import StartState, fetch_cached
 from solvent.ml.workers.resources.activations import choose_schedules
 from solvent.ml.workers.resources.compute import CPU, Allocation
-from solvent.ml.workers.resources.limits import BLOBS, CannotRun, TaskRefused, TooSlow, compute_need
+from solvent.ml.workers.resources.limits import BLOBS, CannotRun, Need, TaskRefused, TooSlow, compute_need
 from solvent.ml.workers.resources.task_folders import TaskDownloads, open_task_folder
 from solvent.ml.workers.resources.tolerant_runner import TolerantRunner
 from solvent.ml.workers.service.session import Session, read_options
@@ -241,6 +241,12 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
     A worker that ``trains`` also keeps checkpoints. Raises `TaskRefused` if the task does not fit, unless it
     ``is_taken``, or if it needs a newer runtime version than this release supports.
     """
+    task_inputs, need = measure_task(session, task_id, spec, trains)
+    return reserve_task(session, task_inputs, need, is_taken)
+
+
+def measure_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool) -> tuple[TaskInputs, Need]:
+    """Read a task's programs, and return its inputs and its need, for `reserve_task`. Raises `CannotRun`."""
     _require_supported(session, task_id, spec)
     steps = _load_steps(session, spec.program)
     program = steps.first
@@ -279,17 +285,10 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
         blobs += tuple(item.root for item in start.sealed)
     lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task_id))
     stake = lock.amount if lock else 0
-    session.reservations.admit(task_id, replace(need, blobs=blobs, stake=stake), is_taken)
-    is_continued = bool(spec.base or (start and session.chain.read(proofs.ORIGINS, task_id)))
-    single_use = _list_inherited(start, program, init_program) if start and is_continued else set()
-    downloads = TaskDownloads(reusable=tuple(sorted(set(blobs) - single_use)), single_use=tuple(sorted(single_use)))
-    open_task_folder(session.folder / task_id.hex(), downloads)
 
     threads = max(1, min(session.threads, count_cores()))
     replays = 0 if distance_program is None else count_replays(program, distance_program)
-    allocation = session.compute.allocation(task_id)
-    allocation.memory = need.memory
-    return TaskInputs(
+    task_inputs = TaskInputs(
         task=task_id,
         spec=spec,
         steps=steps,
@@ -297,12 +296,30 @@ def admit_task(session: Session, task_id: bytes, spec: TaskSpec, trains: bool, i
         inputs=NO_INPUTS,
         folder=session.folder / task_id.hex(),
         threads=threads,
-        allocation=allocation,
         replays=replays,
         start_state=start,
         schedules=schedules,
         workloads=workloads,
     )
+    return task_inputs, replace(need, blobs=blobs, stake=stake)
+
+
+def reserve_task(session: Session, task_inputs: TaskInputs, need: Need, is_taken: bool) -> TaskInputs:
+    """Reserve a task's ``need``, open its folder, and return its inputs with their allocation.
+
+    Raises `NoRoom`, unless it ``is_taken``.
+    """
+    task_id = task_inputs.task
+    session.reservations.admit(task_id, need, is_taken)
+    start = task_inputs.start_state
+    single_use: set[bytes] = set()
+    if start and (task_inputs.spec.base or session.chain.read(proofs.ORIGINS, task_id)):
+        single_use = _list_inherited(start, task_inputs.program, task_inputs.init_program)
+    reusable = set(need.blobs) - single_use
+    open_task_folder(task_inputs.folder, TaskDownloads(tuple(sorted(reusable)), tuple(sorted(single_use))))
+    allocation = session.compute.allocation(task_id)
+    allocation.memory = need.memory
+    return replace(task_inputs, allocation=allocation)
 
 
 def _require_supported(session: Session, task_id: bytes, spec: TaskSpec) -> None:

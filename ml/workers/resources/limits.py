@@ -3,7 +3,7 @@
 A task's *needs* follow from its spec and programs, before anything is downloaded. A worker holds a reservation for
 every task from acceptance until the task ends or rests (`solvent.ml.workers.admission.resting`), so their sum never
 exceeds the limits. If the disk is full, what ended tasks have left (`solvent.ml.workers.service.retention`) is deleted
-early, oldest first, and then the files of resting ones.
+early, oldest first, and then the files of resting ones, unless they are irreplaceable.
 
 Otherwise one cheap task could take all of a verifier's memory until it settles, and keep it from auditing others. So an
 audit that stakes more than the idle ones together has them *spilled*: from then on their arrays are files on disk. They
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -153,6 +153,8 @@ class Reservations:
     _lock: threading.Condition = field(default_factory=threading.Condition)
     may_return: Callable[[bytes], bool] = lambda task: False
     """Returns whether a task that is no longer held would be held again if another fork won."""
+    irreplaceable: Mapping[bytes, int] = field(default_factory=dict)
+    """Task -> the bytes of disk that stay reserved for it, with its files, even while it is not held."""
     _borrowed: int = 0
 
     def hold(self, task_ids: Collection[bytes]) -> None:
@@ -161,11 +163,6 @@ class Reservations:
             self.held = set(task_ids)
             self._needs = {task_id: need for task_id, need in self._needs.items() if task_id in self.held}
             self._lock.notify_all()
-
-    def release(self, task_id: bytes) -> None:
-        """Release one task's reservation."""
-        with self._lock:
-            self.hold(self.held - {task_id})
 
     def admit(self, task_id: bytes, need: Need, is_taken: bool = False) -> None:
         """Reserve what a task needs, freeing disk space if necessary. Raises `TaskRefused`.
@@ -177,16 +174,12 @@ class Reservations:
                 return
             if self._is_spilled(task_id):
                 need = need.spilled()
-                is_taken = True
             if is_taken:
                 with suppress(NoRoom):  # an empty folder does not show which tasks were spilled
                     self._spill_for(need)
             else:
                 self._spill_for(need)
-                taken = self.reserved_memory()
-                limit = self._total_memory if need.memory <= self.limits.memory else self.limits.memory
-                if taken + need.memory > limit:
-                    raise NoRoom("memory", need.memory, taken, limit, len(self._needs))
+                self._require_memory(task_id, need)
                 self._make_room(need, task_id)
             self._needs[task_id] = need
             self.held.add(task_id)
@@ -200,15 +193,21 @@ class Reservations:
             need = self._needs.get(task_id)
             if need is None:
                 return
-            others = [other for other_id, other in self._needs.items() if other_id != task_id]
-            wanted = need.memory + need.unified + max(overhead - OVERHEAD_BYTES, 0)
-            others_overhead = sum(other.overhead for other in others)
-            spare = max(OVERHEAD_BYTES - overhead, 0)
-            taken = sum(other.memory + other.unified for other in others) + max(others_overhead - spare, 0)
-            limit = self._total_memory if wanted <= self.limits.memory else self.limits.memory
-            if taken + wanted > limit and not is_taken:
-                raise NoRoom("memory", wanted, taken, limit, len(others))
-            self._needs[task_id] = replace(need, overhead=overhead)
+            enlarged = replace(need, overhead=overhead)
+            if not is_taken:
+                self._require_memory(task_id, enlarged)
+            self._needs[task_id] = enlarged
+
+    def _require_memory(self, task_id: bytes, need: Need) -> None:
+        """Raise `NoRoom` unless a task's memory and overhead fit beside those of the other tasks."""
+        others = [other for other_id, other in self._needs.items() if other_id != task_id]
+        wanted = need.memory + need.unified + max(need.overhead - OVERHEAD_BYTES, 0)
+        others_overhead = sum(other.overhead for other in others)
+        spare = max(OVERHEAD_BYTES - need.overhead, 0)
+        taken = sum(other.memory + other.unified for other in others) + max(others_overhead - spare, 0)
+        limit = self._total_memory if wanted <= self.limits.memory else self.limits.memory
+        if taken + wanted > limit:
+            raise NoRoom("memory", wanted, taken, limit, len(others))
 
     def reserve_unified(self, task_id: bytes, size: int) -> None:
         """Count a task's ``size`` bytes on an integrated GPU against the memory limit. Raises `NoRoom`."""
@@ -341,10 +340,15 @@ class Reservations:
     def _make_room(self, need: Need, owner: bytes = b"") -> None:
         """Delete the files of tasks that are over, the oldest first, and then those of other tasks without a stake,
         until the reservations fit. The files that its ``owner`` has already are part of the ``need``."""
-        reserved = sum(reservation.disk for reservation in self._needs.values())
+        disk_by_task = {**self.irreplaceable, **{task_id: other.disk for task_id, other in self._needs.items()}}
+        disk_by_task.pop(owner, None)
+        reserved = sum(disk_by_task.values())
         kept = {root.hex() for reservation in (need, *self._needs.values()) for root in reservation.blobs}
-        unreserved = {task_id.hex() for task_id in self.held if task_id not in self._needs and task_id != owner}
-        counted = {task_id.hex() for task_id in (*self._needs, owner)}
+        for task_id in self.irreplaceable:
+            kept.update(list_used_downloads([self.folder / task_id.hex()]) or ())
+        counted = {task_id.hex() for task_id in (*disk_by_task, owner)}
+        unreserved = {task_id.hex() for task_id in self.held} - counted
+        task_count = len(self.held.union(disk_by_task))
         idle: list[tuple[float, Path, int]] = []
         for path in self._entries():
             if path.name in unreserved:
@@ -357,7 +361,7 @@ class Reservations:
         limit = min(self.limits.disk, max(measure_spare_disk(self.folder) + self.used_disk(), 0))
         cause = "" if limit == self.limits.disk else f"the space that is left on the disk of {self.folder}"
         if reserved + need.disk > limit:
-            raise NoRoom("disk", need.disk, reserved, limit, len(self.held), cause)
+            raise NoRoom("disk", need.disk, reserved, limit, task_count, cause)
         excess = reserved + need.disk + sum(size for _, _, size in idle) - limit
         if excess <= 0:
             return
@@ -366,7 +370,7 @@ class Reservations:
         at_stake = self._list_at_stake()
         reserved += sum(size for _, path, size in idle if path.name in at_stake)
         if reserved + need.disk > limit:
-            raise NoRoom("disk", need.disk, reserved, limit, len(self.held), cause)
+            raise NoRoom("disk", need.disk, reserved, limit, task_count, cause)
         for _, path, size in sorted(idle, key=lambda entry: (entry[1].name in of_open_tasks, entry)):
             if excess > 0 and path.name not in at_stake:
                 _delete(path)

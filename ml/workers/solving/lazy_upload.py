@@ -63,7 +63,9 @@ class LazyUploader:
         self._session = session
         self.at_once = at_once
         self._kept: dict[Proof, dict[bytes, LocalFile]] = {}
-        """Proof -> blob -> file, once its manifest was read. A solver that recovers may not have each file yet."""
+        """Proof -> blob -> file. A solver that recovers may not have each file yet."""
+        self._listed: set[Proof] = set()
+        """The proofs whose manifests were read. Of the others, only the inputs are known."""
 
     @cached_property
     def _quota(self) -> float:
@@ -89,8 +91,9 @@ class LazyUploader:
         registered = [self._session.chain.read(proofs.PROOFS, task_id) for task_id in task_ids]
         for proof in set(self._kept).difference(registered):
             del self._kept[proof]
+        self._listed.intersection_update(registered)
         for proof in registered:
-            if proof is not None and proof not in self._kept:
+            if proof is not None and proof not in self._listed:
                 self._session.jobs.run(proof.task + b"manifest", partial(self._read_manifest, proof))
         kept = list(self._kept.values())
         roots = {root for files in kept for root in files}
@@ -122,17 +125,21 @@ class LazyUploader:
             return []
 
     def _read_manifest(self, proof: Proof) -> bool:
-        """Note the files of a proof's states, by the roots in its manifest, and those of the task's inputs."""
+        """Note the files of a task's inputs, and those of its proof's states by the roots in its manifest.
+
+        The inputs do not wait for a manifest that is lost. With them a verifier can accept, and then demand the states.
+        """
         task_id = proof.task
         try:
             blobs = blobs_of(self._session, task_id)
+            if proof not in self._kept:
+                self._kept[proof] = self._find_inputs(task_id, blobs)
             manifest = find_partial_manifest(blobs, read_manifest(blobs, proof.manifest))
         except (BlobFailed, BadAnswer, ArtifactError):  # looked for again in the next turn
             return False
-        files = self._find_inputs(task_id, blobs)
-        for state in manifest.states:
-            files[state.blob] = LocalFile(task_id, self._path(task_id, state))
-        self._kept[proof] = files
+        states = {state.blob: LocalFile(task_id, self._path(task_id, state)) for state in manifest.states}
+        self._kept[proof] = self._kept.get(proof, {}) | states
+        self._listed.add(proof)
         return True
 
     def _find_inputs(self, task_id: bytes, blobs: PlainBlobs) -> dict[bytes, LocalFile]:

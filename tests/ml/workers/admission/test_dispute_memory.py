@@ -33,6 +33,14 @@ def test_overheads_share_the_allowance_and_then_count_against_the_limit(tmp_path
     assert (alone.value.is_lasting, together.value.is_lasting) == (True, False)
 
 
+def test_a_need_whose_overhead_does_not_fit_reserves_nothing(tmp_path: Path) -> None:
+    reservations = Reservations(tmp_path, Limits(memory=1000, disk=0))
+    with pytest.raises(NoRoom, match="--max-memory"):
+        reservations.admit(bytes(32), Need(600, 0, overhead=OVERHEAD_BYTES + 401))
+    assert not reservations.held
+    reservations.admit(bytes(32), Need(600, 0, overhead=OVERHEAD_BYTES + 400))
+
+
 @pytest.mark.extended
 def test_a_solver_defends_all_magnitudes_of_a_task_with_one_executor() -> None:
     balances = dict.fromkeys((SOLVER, VERIFIER, SUBMITTER), 10**6 * TOKEN)
