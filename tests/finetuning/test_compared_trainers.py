@@ -50,6 +50,7 @@ def compile_trainer(trainer: Any, folder: Path) -> Bundle:
     return compile_task(found.record(), folder / "task")
 
 
+@pytest.mark.thorough
 def test_a_classifier_with_dropout_and_warm_up_agrees(tmp_path: Path) -> None:
     trainer = classifier(tmp_path)
     before = [one.clone() for one in trainer.model.parameters()]

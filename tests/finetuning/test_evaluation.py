@@ -107,6 +107,7 @@ def test_a_local_adapter_has_the_networks_score_and_a_spot_check_does_not_confir
     assert "only a replay can confirm it" in claim["unconfirmed"][0]
 
 
+@pytest.mark.thorough
 def test_a_language_model_has_the_same_bits_in_any_batch_and_the_librarys_loss() -> None:
     model = tiny.build_llama()
     rows = make_reviews(19).remove_columns("label")

@@ -125,7 +125,7 @@ def test_the_folder_of_a_false_program_confirms_nothing(notebook: Notebook) -> N
             run_tasks(reader, "rolling")
 
 
-@pytest.mark.thorough(except_cases=["padded adapter"])
+@pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["whole", "mixed", "padded adapter"])
 def test_the_folder_of_a_bfloat16_model_is_loaded_as_it_was_evaluated(notebook: Notebook, kind: str) -> None:
     base = save_gemma(80 if kind == "padded adapter" else 64)

@@ -130,6 +130,7 @@ def test_a_run_in_parts_replays_from_its_folder_alone(notebook: Notebook) -> Non
     assert (report["verdict"], list_standings(report)["computation"]) == ("verified", "checked")
 
 
+@pytest.mark.thorough
 def test_checkpoints_arrive_along_the_way_and_resume_their_run(notebook: Notebook) -> None:
     with interrupted_after(3):
         solvent.train(build_trainer(**SAVING), **notebook.terms)

@@ -69,6 +69,7 @@ def test_a_part_that_waits_for_an_earlier_one_counts_none_of_its_own_updates(mon
     ]
 
 
+@pytest.mark.thorough(except_cases=["TQDMProgressBar"])
 @pytest.mark.parametrize("bar_class", [TQDMProgressBar, RichProgressBar])
 def test_the_bar_of_lightning_is_replaced_by_a_line_of_its_metrics(
     notebook: Notebook, capsys: pytest.CaptureFixture[str], bar_class: Any

@@ -188,6 +188,7 @@ def count_programs(folder: str, genesis: bytes) -> dict[bytes, int]:
     return {score.task.id: len(score.certified.get_plan(score.task.spec).programs) for score in scores}
 
 
+@pytest.mark.thorough
 def test_a_network_gives_the_local_bits_and_readers_confirm_scores_of_one_program_or_several(
     notebook: Notebook, monkeypatch: pytest.MonkeyPatch
 ) -> None:

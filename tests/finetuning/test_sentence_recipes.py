@@ -93,6 +93,7 @@ RECIPES: dict[str, Callable[[], Any]] = {
 QUICK = ["reranker", "datasets that share a loss", "in-batch negatives with a short last batch"]
 
 
+@pytest.mark.thorough(except_cases=["reranker"])
 @pytest.mark.parametrize(
     "name", [name if name in QUICK else pytest.param(name, marks=pytest.mark.slow) for name in RECIPES]
 )

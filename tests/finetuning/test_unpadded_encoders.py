@@ -188,6 +188,7 @@ def test_a_script_that_paid_for_the_padded_program_pays_nothing_again(
         assert any("compiles to the certified program" in line for line in report["established"])
 
 
+@pytest.mark.thorough
 def test_a_schedule_that_began_with_the_padded_program_continues_with_it(
     notebook: Notebook, task_file: Path, tmp_path: Path
 ) -> None:

@@ -176,7 +176,7 @@ def test_a_late_batch_that_lacks_image_tokens_is_refused_as_the_library_would() 
         trainer.train()
 
 
-@pytest.mark.thorough(except_cases=["idefics"])
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", ["smolvlm", "idefics", "llava", "gemma"])
 def test_a_score_has_the_librarys_loss(name: str) -> None:
     chats = list_chats(2) + list_chats(2, images=2 if name in ("smolvlm", "idefics") else 1)

@@ -37,7 +37,7 @@ class FaintDropout(nn.Dropout):
         return input + 1e-6 * super().forward(input)
 
 
-@pytest.mark.thorough(except_cases=["local-checkpoint-new trainer", "chain-start-same trainer"])
+@pytest.mark.thorough(except_cases=["chain-start-same trainer"])
 @pytest.mark.parametrize(
     ("backend", "resumes_from", "resumed_by"),
     [

@@ -31,7 +31,7 @@ GB = 10**9
 
 
 @pytest.mark.extended
-@pytest.mark.thorough(except_cases=["masked"])
+@pytest.mark.thorough
 @pytest.mark.parametrize("kind", KINDS)
 def test_no_width_of_a_loop_changes_a_bit(kind: str) -> None:
     case = capture(kind, 600, 1)

@@ -98,6 +98,7 @@ def test_programs_that_freeze_other_tensors_cannot_share_a_state() -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_language_model_trains_on_rows_of_three_lengths() -> None:
     plan = language_plan()
     wanted = plan.compute_roots()

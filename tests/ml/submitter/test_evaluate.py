@@ -187,6 +187,7 @@ def test_a_second_call_is_refused_while_the_first_has_no_journal_yet(scored: Sco
     assert scored.notebook.tasks.keys() - before.keys() == {first.task}
 
 
+@pytest.mark.thorough
 def test_three_batch_sizes_settle_in_the_same_state(scored: Scored, folder: Path) -> None:
     evaluations = [scored.evaluation, *(scored.evaluate(batch_size=size, certify=folder) for size in (1, 18))]
     settled = [scored.notebook.client.read(tasks.TASKS, evaluation.task) for evaluation in evaluations]

@@ -117,7 +117,7 @@ def test_a_run_that_is_killed_after_every_write_and_call_pays_once_for_the_same_
     assert_survives_kills(name, has_holders, compiled, tmp_path, monkeypatch)
 
 
-@pytest.mark.thorough(except_cases=["plan-single"])
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", ["single", "parts"])
 @pytest.mark.parametrize("compiled", [SHORT_BATCHES], ids=["plan"], indirect=True)
 def test_a_killed_run_stores_each_step_program_once(
@@ -310,6 +310,7 @@ def test_a_window_for_a_replay_outlasts_a_slow_training_and_is_in_the_quote(comp
         replace(SEEDED, challenge_blocks="soon")
 
 
+@pytest.mark.thorough
 def test_a_shard_that_cannot_be_fetched_is_replaced(
     compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

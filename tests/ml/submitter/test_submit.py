@@ -68,6 +68,7 @@ def bundle(file: Path) -> Bundle:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_trained_weights_are_loaded_into_the_original_module(
     me: Submitter, file: Path, bundle: Bundle, capfd: pytest.CaptureFixture[str]
 ) -> None:

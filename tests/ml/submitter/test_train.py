@@ -154,6 +154,7 @@ def test_a_model_that_uploads_other_weights_after_a_restart_pays_once(
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 @pytest.mark.usefixtures("node")
 def test_the_tutorials_program_trains_a_table(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

@@ -52,7 +52,7 @@ LAYERS = {
 
 
 @pytest.mark.extended
-@pytest.mark.thorough(except_cases=["LSTM"])
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", LAYERS)
 def test_packed_sequences_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)

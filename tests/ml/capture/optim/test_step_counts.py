@@ -125,6 +125,7 @@ def test_a_rare_head_trains_as_in_pytorch_and_so_does_a_second_round(kind: str, 
         assert_alike(optimizer, theirs)
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("kind", list_cases(["adamw", "sgd", "asgd", "radam"], "sgd"))
 def test_a_rare_head_with_a_schedule_trains_as_in_pytorch(kind: str, tmp_path: Path) -> None:
     def build() -> tuple[nn.Module, optim.Optimizer, Any]:

@@ -84,7 +84,7 @@ def test_a_step_needs_the_buffers_of_a_plain_one_and_its_accumulators(tmp_path, 
 
 
 @pytest.mark.extended
-@pytest.mark.thorough(except_cases=["tensors"])
+@pytest.mark.thorough
 @pytest.mark.parametrize("reported", ["2 * loss.detach()", "errors.detach().sqrt().mean()"], ids=["scalar", "tensors"])
 def test_a_custom_step_may_compute_its_result_after_the_update(tmp_path, reported):
     bundles = []
@@ -113,6 +113,7 @@ def test_an_int8_program_is_found_in_its_traced_order(tmp_path, monkeypatch):
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_an_encoder_has_both_orders_with_and_without_padding(tmp_path, monkeypatch):
     model = given(Encoder(dropout=0.1))
     updates = [[(build_batch(lengths), 1 / 3) for lengths in LENGTHS]] * 2

@@ -144,6 +144,7 @@ def test_zeros_that_the_loss_reads_are_still_multiplied_since_infinity_makes_the
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_the_other_layers_still_skip_their_padding(tmp_path, monkeypatch):
     config, _ = configure(Encoder(dropout=0.3), map(build_batch, LENGTHS))
     shorter, whole = compile_both(config, tmp_path, monkeypatch)

@@ -79,7 +79,7 @@ def test_a_long_sequence_is_refused_with_a_length_that_fits(use: str, monkeypatc
     assert 600 < len(capture(use, advised).train.nodes) <= 800
 
 
-@pytest.mark.thorough(except_cases=["rnn"])
+@pytest.mark.thorough
 @pytest.mark.parametrize("use", USES)
 def test_a_program_at_the_limits_is_measured_and_stays_the_same(use: str, monkeypatch: pytest.MonkeyPatch) -> None:
     program = capture(use, 60).train

@@ -110,6 +110,7 @@ def describe_trace(model: nn.Module) -> list[tuple]:
 
 
 @pytest.mark.extended(except_cases=["default dtype", "writes", "numbers"])
+@pytest.mark.thorough(except_cases=[name for name in MODELS if name != "attention"])
 @pytest.mark.parametrize("name", MODELS)
 def test_the_graph_is_the_one_that_pytorch_traces(name: str) -> None:
     model = MODELS[name]()

@@ -68,6 +68,7 @@ def test_the_first_updates_grow_with_the_training(
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["an earlier one"])
 @pytest.mark.parametrize(
     ("steps", "expected"),
     [(3, [(2, 0), (1, 0)]), (4, [(2, 0), (2, 0)]), (6, [(2, 0), (3, 0)])],
@@ -116,6 +117,7 @@ def test_a_misread_loader_is_refused_with_few_runs(
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["second", "last"])
 @pytest.mark.parametrize(
     ("wrong", "where"),
     [(1, "a standard loop"), (3, "its updates 1, 4, 6, after step 2"), (5, "its updates 1, 4, 6, after step 3")],

@@ -209,6 +209,7 @@ def test_without_a_fingerprint_the_programs_can_only_show_the_same_training(
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["False"])
 @pytest.mark.parametrize("is_long", [False, True])
 def test_an_ambiguous_call_is_not_paid_until_the_user_decides(
     submit: Submit, payer: Submitter, monkeypatch: pytest.MonkeyPatch, is_long: bool

@@ -72,6 +72,7 @@ def test_a_call_that_differs_asks_and_the_id_returns_the_paid_weights(
     assert train(notebook, RECORDED, name="again") != paid
 
 
+@pytest.mark.thorough
 def test_only_an_unrecognised_task_with_the_name_and_the_shapes_is_asked_about(
     notebook: Notebook, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -89,7 +90,7 @@ def test_only_an_unrecognised_task_with_the_name_and_the_shapes_is_asked_about(
     assert len(notebook.tasks) == 6
 
 
-@pytest.mark.thorough(except_cases=["None"])
+@pytest.mark.thorough
 @pytest.mark.parametrize("name", [None, "mine"])
 def test_the_first_id_confirms_a_half_paid_loop_which_then_trains_further(
     name: str | None, notebook: Notebook, monkeypatch: pytest.MonkeyPatch

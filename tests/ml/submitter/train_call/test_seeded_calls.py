@@ -369,6 +369,7 @@ def test_a_script_that_seeds_after_building_its_model_does_not_pay_at_each_resta
         assert script(2, name=read_id(question.value)) == first
 
 
+@pytest.mark.thorough
 def test_a_seeded_loop_trains_again_under_a_new_name_and_finds_its_own_tasks(notebook: Notebook) -> None:
     def script(name: str) -> list[str]:
         model = build(0)

@@ -25,6 +25,7 @@ DEADLOCK_SECONDS = 300
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_local_calls_in_two_threads_give_the_serial_results() -> None:
     def build() -> nn.Module:
         torch.manual_seed(0)
