@@ -288,7 +288,8 @@ def test_a_resumed_step_repeats_only_the_tests_that_did_not_pass(tmp_path: Path,
 
     def run(**variables: str) -> subprocess.CompletedProcess[str]:
         plugins = ("-p", "xdist.plugin", "-p", "tests.support.resume", "--passed-tests=passed")
-        command = [sys.executable, "-m", "pytest", *plugins, "-n", workers]
+        # Without --basetemp, a run with workers ends by deleting the temporary folders of earlier runs of pytest.
+        command = [sys.executable, "-m", "pytest", *plugins, f"--basetemp={tmp_path / 'temporary'}", "-n", workers]
         environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables}
         return subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
 
