@@ -85,6 +85,17 @@ def test_a_declined_task_says_how_many_declined_and_who_is_left() -> None:
         market.solver(SECOND)
         decline_at_once(market, task)
         assert poll(watcher, task)[0].stage.endswith("(2 solvers declined; no other could take it)")
+
+
+@pytest.mark.thorough
+def test_an_expired_task_says_how_many_declined() -> None:
+    with open_market() as market:
+        market.solver(EXPENSIVE, price=TERMS.limit + 1)
+        market.solver(SMALL_BOND, bond=system.parameters(market.state).market.minimum_bond)
+        task = submit_without_data(market)
+        decline_at_once(market, task)
+        market.solver(SECOND)
+        decline_at_once(market, task)
         market.run(lambda: market.task(task).status == "expired", blocks=market.task(task).deadline)
         assert take_snapshot(connect(market), task).failure.endswith("at its price limit (2 solvers declined)")
 

@@ -15,7 +15,7 @@ from solvent.runtime.pallets import blobs, disputes, tasks
 from solvent.runtime.pallets.proofs.storage import PLACED_STATES
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.holder_markets import BLOBS, LOCK
-from tests.scenarios.market import BALANCE, BOND, HOLDERS, SUBMITTER, DirectChain, Market
+from tests.scenarios.market import BALANCE, BOND, HOLDERS, SHORT_CLOCKS, SUBMITTER, DirectChain, Market
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account
 
@@ -45,7 +45,9 @@ def join_solver(market: Market, suri: str, strategy: SolverStrategy) -> Solver:
 
 
 @pytest.mark.extended
-def test_a_solver_that_withholds_its_states_loses_and_an_honest_one_settles_the_task(market: Market) -> None:
+def test_a_solver_that_withholds_its_states_loses_and_an_honest_one_settles_the_task(tmp_path: Path) -> None:
+    market = Market(tmp_path, DirectChain({"blobs": BLOBS} | SHORT_CLOCKS))
+    market.verifier("//Verifier1")
     for suri in HOLDERS:
         market.holder(suri)
     market.solver("//Mallory", "withhold")

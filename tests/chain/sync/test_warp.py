@@ -330,7 +330,9 @@ def test_a_false_history_is_not_kept(network: PassiveNetwork, lie: str) -> None:
                 return None
 
     network.answer = answer
-    network.run(100)
+    end = network.now + 100
+    while network.now < end and (forged_count < 2 or late.chain.history.missing):
+        network.run(5)
     assert forged_count == 2
     assert set(punished(late)) == (set() if lie == "silence" else {"Charlie"})
     assert_whole(network, late)

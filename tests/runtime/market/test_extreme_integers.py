@@ -258,12 +258,13 @@ def submission(kind: str) -> Record:
 
 
 @pytest.mark.extended
-@pytest.mark.thorough(except_cases=["full-True"])
+@pytest.mark.thorough(except_cases=["full-True-2"])
 @pytest.mark.parametrize(
-    ("kind", "has_holders"), [("private", False), ("tolerant", False), ("full", True), ("fast", False)]
+    ("kind", "has_holders", "most"),
+    [("full", True, 2), ("private", False, 10), ("tolerant", False, 10), ("full", True, 10), ("fast", False, 10)],
 )
-def test_an_extreme_task_is_refused_or_handled(kind: str, has_holders: bool) -> None:
-    assert probe(rich_market(has_holders), (SUBMITTER, submission(kind)), workers_act, 70, most=10) > 20
+def test_an_extreme_task_is_refused_or_handled(kind: str, has_holders: bool, most: int) -> None:
+    assert probe(rich_market(has_holders), (SUBMITTER, submission(kind)), workers_act, 70, most) > 20
 
 
 @pytest.mark.extended

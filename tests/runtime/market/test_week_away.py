@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import cache
 from typing import Any
 
 import pytest
 
+from solvent.bench.market.harness import chain
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
@@ -77,6 +79,14 @@ class Homes(PalletMarket):
 
     def paid_as(self, task: bytes) -> set[str]:
         return {payment.role for payment in self.task(task).payments}
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _hash_each_block_once() -> Iterator[None]:
+    """All tests skip the same blocks, and a week of their hashes does not fit into the harness's own cache."""
+    with pytest.MonkeyPatch.context() as patches:
+        patches.setattr(chain, "_page", cache(chain._page.__wrapped__))
+        yield
 
 
 @pytest.fixture

@@ -26,12 +26,14 @@ def open_market(role: str, cap: int = CAP) -> ProxiedMarket:
     return market
 
 
+@pytest.mark.thorough(except_cases=["solver-3", "verifier-3"])
+@pytest.mark.parametrize("task_count", [3, 12])
 @pytest.mark.parametrize("role", workers.ROLES)
-def test_honest_work_does_not_use_up_the_cap(role: str) -> None:
+def test_honest_work_does_not_use_up_the_cap(role: str, task_count: int) -> None:
     with open_market(role) as market:
         market.join(*((VERIFIER, "verifier") if role == "solver" else (SOLVER, "solver")))
         before = market.wealth(OWNER)
-        for salt in range(12):
+        for salt in range(task_count):
             market.run_until(market.submit(SUBMITTER, PLAN._replace(salt=salt)), "settled")
             assert market.proxy.lost == caps.at_risk(market.state, account(OWNER), market.proxy) == 0
         assert market.wealth(OWNER) > before
