@@ -217,7 +217,11 @@ def test_a_folder_with_its_data_replays_without_the_notebook(tmp_path: Path) -> 
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("is_changed", [False, True], ids=["today", "with a new field and another compiler"])
+@pytest.mark.parametrize(
+    "is_changed",
+    [False, pytest.param(True, marks=pytest.mark.thorough)],
+    ids=["today", "with a new field and another compiler"],
+)
 @each("notebook.py")
 def test_a_notebook_loads_its_models_and_pays_nothing(
     file: Path, is_changed: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -19,7 +19,7 @@ def overloaded(work_seconds: float) -> Simulation:
 
 
 @pytest.mark.extended
-@pytest.mark.thorough(except_cases=["4.0-2"])
+@pytest.mark.thorough
 @pytest.mark.parametrize(("work_seconds", "least"), [(1.0, 10), (2.0, 5), (4.0, 2)])
 def test_finality_continues_where_a_block_takes_longer_than_its_slot(work_seconds: float, least: int) -> None:
     simulation = overloaded(work_seconds)

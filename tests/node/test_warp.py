@@ -34,6 +34,7 @@ async def until(is_so: Callable[[], bool]) -> None:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_node_warps_to_the_state_of_its_peers_on_real_sockets(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -29,6 +29,7 @@ GENESIS_FILES = (ROOT / "genesis.json", *sorted((ROOT / "tests/compat/data").glo
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["0.7.0"])
 @pytest.mark.parametrize("release", [release for release in ALL_COMMITS if release.endswith(".0")])
 def test_an_archive_holds_what_was_released(release: str, tmp_path: Path) -> None:
     version = int(release.split(".")[1])

@@ -105,6 +105,7 @@ def play(market: Market, name: bytes, *statuses: str, also: Any = tuple) -> task
     raise AssertionError(market.log())
 
 
+@pytest.mark.thorough(except_cases=["True"])
 @pytest.mark.parametrize("is_sharded", [False, True])
 def test_only_the_head_is_uploaded_and_each_worker_fetches_the_base_once_for_all_tasks(
     is_sharded: bool, bundle: Bundle, hub: Hub, market: Market

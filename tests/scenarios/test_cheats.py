@@ -99,6 +99,7 @@ def test_a_rubber_stamping_verifier_is_slashed_with_the_solver_it_passed(market:
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_whistleblower_that_is_killed_after_every_turn_still_commits_reveals_and_wins(tmp_path: Path) -> None:
     market = RestartingMarket(tmp_path, DirectChain(SHORT_CLOCKS))
     market.verifier("//Verifier1", "rubber-stamp")

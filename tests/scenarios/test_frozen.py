@@ -150,6 +150,7 @@ def test_a_cheat_is_refuted_and_the_model_is_fetched_with_or_without_the_uploade
 
 
 @pytest.mark.extended
+@pytest.mark.thorough(except_cases=["for chosen workers"])
 @EITHER
 def test_a_demanded_state_is_placed_whole_by_a_solver_whose_download_was_damaged(
     readers: tuple[str, ...], bundle: Bundle, market: Market

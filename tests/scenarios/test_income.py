@@ -62,6 +62,7 @@ def test_in_a_tolerant_task_the_income_follows_the_verifiers_stake_and_record(tm
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_whistleblower_stops_if_nobody_cheats_and_resumes_after_a_fraud(tmp_path: Path) -> None:
     market = Market(tmp_path)
     market.verifier("//Verifier1")

@@ -50,6 +50,7 @@ class PartitionedMarket(NetworkMarket):
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_dispute_outlives_a_fork_with_moves_in_it_and_the_crash_of_a_node(tmp_path: Path) -> None:
     """The solver speaks to the validator that is alone for a while, the verifier to another one. Invariants and the
     money are checked after every block, those of the fork that is left included."""

@@ -84,6 +84,7 @@ def test_a_verifier_that_calls_a_fit_task_unfit_is_refuted_down_to_one_multiplic
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_verifier_that_declares_a_task_fit_without_profiling_cannot_defend_it(market: Market) -> None:
     name, _ = refuted(market, "false-fit")
     assert finding(market, name, VERIFIER1).fit

@@ -54,6 +54,13 @@ def stop_when(market: Market, name: str, is_due: Callable[[], bool]) -> None:
     market.run(lambda: bool(is_off))
 
 
+@pytest.mark.thorough(
+    except_cases=[
+        "//Solver1-move in dispute-True",
+        "//Verifier1-answer a bet-False",
+        "//Whistle-reveal its challenge-True",
+    ]
+)
 @pytest.mark.parametrize(
     ("name", "duty", "is_cheating"),
     [

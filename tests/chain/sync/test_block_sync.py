@@ -144,6 +144,7 @@ def test_a_new_node_downloads_history_from_several_peers_at_once(resume: Callabl
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_when_a_peer_leaves_only_its_pending_requests_are_repeated(resume: Callable[[int], PassiveNetwork]) -> None:
     network = resume(280)
     late = network.add("Late")
@@ -391,6 +392,7 @@ def test_a_warp_answer_ends_with_the_latest_justification(network: PassiveNetwor
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_new_node_limits_its_pending_requests_to_each_peer(resume: Callable[[int], PassiveNetwork]) -> None:
     network = resume(280)
     late = network.add("Late")

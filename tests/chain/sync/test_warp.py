@@ -393,6 +393,7 @@ def test_a_checkpoint_that_is_on_the_chain_is_passed(network: PassiveNetwork, nu
     assert_whole(network, late)
 
 
+@pytest.mark.thorough
 def test_a_chain_without_the_checkpoint_is_never_accepted(network: PassiveNetwork, tmp_path: Path) -> None:
     with PassiveNetwork(tmp_path / "other", genesis=short_eras()) as other:
         other.disconnect("Dave")  # another history of the same genesis

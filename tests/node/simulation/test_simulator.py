@@ -60,6 +60,7 @@ def test_an_equivocation_that_goes_unpunished_is_detected(monkeypatch: pytest.Mo
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_minority_catches_up_after_a_partition() -> None:
     report = Simulation(Scenario(3, EQUAL, 40, partitions=(Partition(6, 30, (2,)),))).run()
     assert report.recovered_after <= 20

@@ -157,6 +157,7 @@ def test_a_submitter_that_jams_the_validators_only_delays_the_solvers_pay(preset
         require_paid(market, task)
 
 
+@pytest.mark.thorough(except_cases=["True"])
 @pytest.mark.parametrize("is_honest", [True, False])
 def test_a_verifier_outlasts_jammed_validators_and_is_paid_for_a_verdict(is_honest: bool) -> None:
     with playing("testnet", disputes=SHORT_WEEK) as market:
