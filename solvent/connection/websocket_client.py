@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import _thread
 import logging
+import selectors
 import socket
 import ssl
 import weakref
 from contextlib import AbstractContextManager, suppress
-from functools import partial
 from typing import Any, cast
 from urllib.parse import urlsplit
 
@@ -64,6 +64,8 @@ class WebSocket:
             self._connection = _connect(url, timeout)
         except _HandshakeFailed as failure:
             raise _explain_handshake(url, failure.__cause__) from None
+        with self._connection.protocol_mutex:
+            self._connection.socket.settimeout(timeout)
         # The collector can run in any thread, under any lock, even the connection's. So another thread closes it, and
         # not one of `threading`, whose start takes locks and waits.
         self._finalizer = weakref.finalize(self, _thread.start_new_thread, self._connection.close_socket, ())
@@ -107,13 +109,14 @@ class _SharedTlsSocket:
     OpenSSL does not let two threads use a connection at once. It can drop what is written while it reads a ticket.
     """
 
-    def __init__(self, link: ssl.SSLSocket, lock: AbstractContextManager[Any]) -> None:
-        self._link, self._lock = link, lock
+    def __init__(self, link: ssl.SSLSocket, lock: AbstractContextManager[Any], closing: socket.socket) -> None:
+        self._link, self._lock, self._closing = link, lock, closing
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._link, name)
 
     def recv(self, size: int) -> bytes:
+        """Return some data, or nothing once ``closing`` is readable."""
         while True:
             with self._lock, suppress(ssl.SSLWantReadError):
                 timeout = self._link.gettimeout()
@@ -122,19 +125,19 @@ class _SharedTlsSocket:
                     return self._link.recv(size)
                 finally:
                     self._link.settimeout(timeout)
-            socket.socket.recv(self._link, 1, socket.MSG_PEEK)
+            with selectors.DefaultSelector() as selector:
+                selector.register(self._link, selectors.EVENT_READ)
+                selector.register(self._closing, selectors.EVENT_READ)
+                if any(key.fileobj is self._closing for key, _ in selector.select()):
+                    return b""
 
 
 class _Connection(ClientConnection):
     """A connection that has TCP keepalive, follows no redirect, and ends with the first Close frame."""
 
-    def __init__(self, link: socket.socket, *args: Any, timeout: float, **kwargs: Any) -> None:
-        link.settimeout(timeout)  # also for the reading thread, which a failed handshake waits for
-        super().__init__(link, *args, **kwargs)
-
     def recv_events(self) -> None:
         if isinstance(self.socket, ssl.SSLSocket):
-            self.socket = cast(socket.socket, _SharedTlsSocket(self.socket, self.protocol_mutex))
+            self.socket = cast(socket.socket, _SharedTlsSocket(self.socket, self.protocol_mutex, self.shutdown_watcher))
         super().recv_events()
 
     def handshake(self, *args: Any, **kwargs: Any) -> None:
@@ -176,7 +179,7 @@ def _connect(url: str, timeout: float) -> ClientConnection:
             max_size=MAX_MESSAGE_BYTES,
             max_queue=MAX_UNREAD,
             logger=_silent_logger,
-            create_connection=cast(type[ClientConnection], partial(_Connection, timeout=timeout)),
+            create_connection=_Connection,
             legacy=True,  # connect now, not in a `with` statement
         )
     except InvalidURI:

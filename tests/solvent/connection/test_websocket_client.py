@@ -216,3 +216,18 @@ def test_a_tls_server_that_never_answers_is_unreachable(tls: ssl.SSLContext) -> 
         opening = pool.submit(WebSocket, url.replace("http", "https"), 3.0)
         with tls.wrap_socket(listener.accept()[0], server_side=True), pytest.raises(NodeUnreachable):
             opening.result(30)
+
+
+def test_closing_does_not_wait_for_the_rest_of_a_tls_record(
+    tls: ssl.SSLContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_reading, read = threading.Event(), ssl.SSLSocket.read
+    with listening() as (listener, url), ThreadPoolExecutor(1) as pool:
+        opening = pool.submit(WebSocket, url.replace("http", "https"), 600.0)
+        with tls.wrap_socket(listener.accept()[0], server_side=True) as link:
+            Server(link).accept()
+            websocket = opening.result()
+            monkeypatch.setattr(ssl.SSLSocket, "read", lambda *args: is_reading.set() or read(*args))
+            socket.socket.sendall(link, bytes.fromhex("1703030100"))  # the header of 256 bytes of data
+            assert is_reading.wait(30)
+            pool.submit(websocket.close).result(30)
