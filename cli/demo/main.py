@@ -8,7 +8,6 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
 from shlex import quote
@@ -295,20 +294,19 @@ def choose_dispute(records: Sequence[DisputeRecord]) -> DisputeRecord | None:
 def prepare(
     demo: DemoEnvironment, steps: int, cast: Sequence[Actor], options: Sequence[str] = ()
 ) -> tuple[Client, Any]:
-    """Start the chain with ``options`` and the initial workers, while the model is compiled."""
+    """Start the chain with ``options``, and compile the model while the initial workers start."""
     from solvent.ml.submitter.tasks.task_files import capture
 
-    status = demo.printer.spinner("Starting a chain and its workers, compiling the model ...")
-    with status, ThreadPoolExecutor(1) as pool:
-        captured = pool.submit(capture, EXAMPLE, demo.folder / "bundle", steps, BATCH_SIZE)
+    with demo.printer.spinner("Starting a chain and its workers, compiling the model ..."):
         client = demo.start_node(*options)
         started = [
             (member, demo.start_worker(member.name, member.role, member.suri, *member.options)) for member in cast
         ]
+        demo.require_alive()
+        bundle = capture(EXAMPLE, demo.folder / "bundle", steps, BATCH_SIZE)
         for actor, child in started:
             if actor.role != "whistleblower":
                 demo.wait_for_worker(client, actor.suri, actor.role, child)
-        bundle = captured.result()
     demo.printer.narrate(f"A development chain is running at {demo.url}")
     demo.lap("setup")
     return client, bundle

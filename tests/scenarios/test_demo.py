@@ -74,18 +74,24 @@ def test_an_interrupted_demo_leaves_no_process(tmp_path: Path) -> None:
     demo = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, preexec_fn=heed)
     marker = str(tmp_path)
 
-    def processes() -> list[str]:
-        found = []
+    def processes() -> dict[Path, str]:
+        found = {}
         for path in Path("/proc").glob("[0-9]*/cmdline"):
             try:
                 words = path.read_bytes().decode(errors="replace")
             except OSError:
                 continue
             if marker in words and path.parent.name != str(demo.pid):
-                found.append(words)
+                found[path.parent] = words
         return found
 
-    wait(lambda: any("solver" in words for words in processes()))
+    def is_compiling() -> bool:
+        compilers = [folder for folder, words in processes().items() if "compile_file" in words]
+        return any("libtorch" in (folder / "maps").read_text(encoding="utf-8") for folder in compilers)
+
+    wait(is_compiling, 300.0)
+    assert any("solver" in words for words in processes().values())
     demo.send_signal(signal.SIGINT)
     assert demo.wait(30) == 130
     wait(lambda: not processes(), 5.0)
+    assert not list(tmp_path.rglob("bundle.task"))  # it did not wait for the compiler
