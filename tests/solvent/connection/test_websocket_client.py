@@ -211,9 +211,10 @@ def test_a_tls_connection_is_never_written_while_it_is_read(
 
 
 @pytest.mark.extended
+@pytest.mark.thorough
 def test_a_tls_server_that_never_answers_is_unreachable(tls: ssl.SSLContext) -> None:
     with listening() as (listener, url), ThreadPoolExecutor(1) as pool:
-        opening = pool.submit(WebSocket, url.replace("http", "https"), 3.0)
+        opening = pool.submit(WebSocket, url.replace("http", "https"), 10.0)  # the TLS handshake must fit in
         with tls.wrap_socket(listener.accept()[0], server_side=True), pytest.raises(NodeUnreachable):
             opening.result(30)
 
