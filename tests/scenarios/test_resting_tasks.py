@@ -16,8 +16,8 @@ from solvent.ml.workers.outage.switching_off import build_outlook
 from solvent.ml.workers.registration import refresh_registration
 from solvent.ml.workers.resources.limits import Limits, Need, NoRoom
 from solvent.ml.workers.service.session import HasLeft
-from solvent.runtime.pallets import disputes, proofs, tasks, workers
-from solvent.runtime.parameters import TOKEN
+from solvent.runtime.pallets import disputes, proofs, system, tasks, workers
+from solvent.runtime.parameters import TOKEN, day_blocks
 from tests.runtime.pallets.blobs.preset_markets import SOLVER, STRANGER, SUBMITTER, VERIFIER, playing
 from tests.scenarios.understated_task import OverstatingStrategy
 from tests.support.chain import account
@@ -231,11 +231,18 @@ def test_deleting_a_tolerant_tasks_folder_frees_its_disk() -> None:
 
 
 @pytest.mark.thorough
-def test_a_private_tolerant_task_has_paid_its_solver_and_gives_way() -> None:
+def test_a_private_tolerant_task_keeps_its_files_for_a_time_after_it_has_paid(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("solvent.ml.workers.admission.resting.UNAUDITED_DAYS", 1)
     with resting(TOLERANT._replace(readers=(SOLVER, VERIFIER, STRANGER))) as (market, task):
         assert account(SOLVER) in {payment.account for payment in market.task(task).payments}
         market.restart(SOLVER, ROOM)
-        market.play(lambda: False, 4)
         session = market.workers[SOLVER].session
+        end = proofs.SEARCH_RECORDS.get(market.state, task).unstaked + day_blocks(system.parameters(market.state))
+        market.run(lambda: system.CLOCK.get(market.state) >= end - 4)
+        assert system.CLOCK.get(market.state) < end
+        with pytest.raises(NoRoom, match="--max-disk"):
+            session.reservations.admit(bytes(32), Need(0, ROOM.disk))
+
+        market.play(lambda: False, 8)
         session.reservations.admit(bytes(32), Need(0, ROOM.disk))
         assert not (session.folder / task.hex()).exists()

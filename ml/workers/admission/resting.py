@@ -21,7 +21,9 @@ from solvent.ml.workers.outage.obligations import is_resting
 from solvent.ml.workers.proved_task import TaskEntry
 from solvent.ml.workers.service.agenda import PlannedJob, plan_jobs
 from solvent.ml.workers.service.session import Session
-from solvent.runtime.pallets import groups, proofs, tasks, workers
+from solvent.runtime.pallets import groups, proofs, system, tasks, workers
+from solvent.runtime.pallets.proofs.overdue import UNAUDITED_DAYS
+from solvent.runtime.parameters import day_blocks
 
 
 def list_unstaked(session: Session, role: str) -> tuple[bytes, ...]:
@@ -38,10 +40,10 @@ def list_resting(session: Session, role: str) -> set[bytes]:
 
 
 def list_irreplaceable(session: Session, role: str) -> dict[bytes, int]:
-    """Return the unstaked tasks whose pay depends on files that cannot be recomputed, with their bytes of disk.
+    """Return the unstaked tasks that can settle only with files that cannot be recomputed, with their bytes of disk.
 
-    That is a task's whole footprint, so that such tasks cannot keep each other from waking. A private task has paid its
-    solver already, and its submitter could make it rest for ever at will. A verifier fetches its states again.
+    That is a task's whole footprint, so that such tasks cannot keep each other from waking. A private task counts only
+    until `_is_overdue`. A verifier fetches its states again.
     """
     if role != workers.SOLVER:
         return {}
@@ -49,12 +51,26 @@ def list_irreplaceable(session: Session, role: str) -> dict[bytes, int]:
     disk_by_task = {}
     for task_id in list_unstaked(session, role):
         task: tasks.Task | None = read(tasks.TASKS, task_id)
-        if task is None or task.spec.mode != tasks.TOLERANT or read(groups.READERS, task_id) is not None:
+        if task is None or task.spec.mode != tasks.TOLERANT or _is_overdue(session, task_id):
             continue
         footprint: tasks.Footprint | None = read(tasks.FOOTPRINTS, task_id)
         if footprint is not None and (session.folder / task_id.hex()).exists():
             disk_by_task[task_id] = footprint.of(role).disk
     return disk_by_task
+
+
+def _is_overdue(session: Session, task_id: bytes) -> bool:
+    """Return whether a task is private, and has paid its solver `UNAUDITED_DAYS` ago or more.
+
+    Its submitter chooses the verifiers, and could hold the solver's disk for ever. A public task needs no such limit,
+    since any verifier can end it, and its solver's pay depends on the files.
+    """
+    read = session.chain.read
+    search: proofs.Search | None = read(proofs.SEARCH_RECORDS, task_id)
+    if search is None or read(groups.READERS, task_id) is None:
+        return False
+    kept_blocks = UNAUDITED_DAYS * day_blocks(read(system.PARAMETERS))
+    return session.wake_timer.has_reached(session.chain, search.unstaked + kept_blocks)
 
 
 def plan_or_wake(
