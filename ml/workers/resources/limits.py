@@ -121,6 +121,12 @@ def compute_need(
     return Need(footprint.memory, footprint.disk, blobs)
 
 
+def _sum_memory(needs: Collection[Need]) -> int:
+    """Return the bytes that tasks take of the memory limit together. Their overheads use `OVERHEAD_BYTES` first."""
+    overhead = sum(need.overhead for need in needs)
+    return sum(need.memory + need.unified for need in needs) + max(overhead - OVERHEAD_BYTES, 0)
+
+
 def default_memory() -> int:
     """Return the memory limit of a worker that is given none: three quarters of what its process may use."""
     return total_memory() // 4 * 3
@@ -201,10 +207,8 @@ class Reservations:
     def _require_memory(self, task_id: bytes, need: Need) -> None:
         """Raise `NoRoom` unless a task's memory and overhead fit beside those of the other tasks."""
         others = [other for other_id, other in self._needs.items() if other_id != task_id]
-        wanted = need.memory + need.unified + max(need.overhead - OVERHEAD_BYTES, 0)
-        others_overhead = sum(other.overhead for other in others)
-        spare = max(OVERHEAD_BYTES - need.overhead, 0)
-        taken = sum(other.memory + other.unified for other in others) + max(others_overhead - spare, 0)
+        wanted = _sum_memory([need])
+        taken = _sum_memory([need, *others]) - wanted
         limit = self._total_memory if wanted <= self.limits.memory else self.limits.memory
         if taken + wanted > limit:
             raise NoRoom("memory", wanted, taken, limit, len(others))
@@ -215,10 +219,10 @@ class Reservations:
             need = self._needs.get(task_id)
             if need is None:
                 return
-            taken = self.reserved_memory() - need.memory - need.unified
-            if size and taken + need.memory + size > self._total_memory:
-                raise NoRoom("memory", need.memory + size, taken, self._total_memory, len(self._needs) - 1)
-            self._needs[task_id] = replace(need, unified=size)
+            enlarged = replace(need, unified=size)
+            if size:
+                self._require_memory(task_id, enlarged)
+            self._needs[task_id] = enlarged
 
     def borrow(self, size: int) -> bool:
         """Take memory that no task has reserved, and return whether there was enough. A spilled task gets none.
@@ -252,8 +256,7 @@ class Reservations:
 
     def _count_unused(self) -> int:
         with self._lock:
-            overhead = sum(need.overhead for need in self._needs.values())
-            return self._total_memory - self.reserved_memory() - max(overhead - OVERHEAD_BYTES, 0) - self._borrowed
+            return self._total_memory - self.reserved_memory() - self._borrowed
 
     @contextmanager
     def working(self, task_id: bytes) -> Iterator[None]:
@@ -281,9 +284,9 @@ class Reservations:
             for task_id, reserved in self._needs.items()
             if reserved.memory and task_id not in self._working
         ]
-        stake_left = need.stake if need.memory <= self.limits.memory else 0
+        stake_left = need.stake if _sum_memory([need]) <= self.limits.memory else 0
         for stake, task_id in sorted(idle):
-            if stake >= stake_left or self.reserved_memory() + need.memory <= self._total_memory:
+            if stake >= stake_left or _sum_memory([need, *self._needs.values()]) <= self._total_memory:
                 return
             self._make_room(replace(need, disk=need.disk + self._needs[task_id].memory))
             if self.unload(task_id):
@@ -310,7 +313,7 @@ class Reservations:
     def reserved_memory(self) -> int:
         """Return the bytes of memory that are reserved for the current tasks."""
         with self._lock:
-            return sum(need.memory + need.unified for need in self._needs.values())
+            return _sum_memory(self._needs.values())
 
     def used_disk(self) -> int:
         """Return the bytes of the files on disk."""

@@ -41,6 +41,21 @@ def test_a_need_whose_overhead_does_not_fit_reserves_nothing(tmp_path: Path) -> 
     reservations.admit(bytes(32), Need(600, 0, overhead=OVERHEAD_BYTES + 400))
 
 
+def test_enough_is_spilled_for_an_audit_beside_the_overheads(tmp_path: Path) -> None:
+    reservations = Reservations(tmp_path, Limits(memory=1000, disk=1000), unload=lambda task: True)
+    reservations.admit(bytes(32), Need(300, 0, stake=1, overhead=OVERHEAD_BYTES + 200))
+    reservations.admit(b"\x01" * 32, Need(600, 0, stake=2))
+    assert reservations.reserved_memory() == 800
+
+
+def test_an_integrated_gpu_gets_no_memory_that_overheads_take(tmp_path: Path) -> None:
+    reservations = Reservations(tmp_path, Limits(memory=1000, disk=0))
+    reservations.admit(bytes(32), Need(300, 0, overhead=OVERHEAD_BYTES + 200))
+    with pytest.raises(NoRoom, match="--max-memory"):
+        reservations.reserve_unified(bytes(32), 501)
+    reservations.reserve_unified(bytes(32), 500)
+
+
 @pytest.mark.extended
 def test_a_solver_defends_all_magnitudes_of_a_task_with_one_executor() -> None:
     balances = dict.fromkeys((SOLVER, VERIFIER, SUBMITTER), 10**6 * TOKEN)
