@@ -36,7 +36,7 @@ from solvent.ml.workers.resources.limits import TaskRefused
 from solvent.ml.workers.service.agenda import Assignments, Attempts, do_first, start_jobs
 from solvent.ml.workers.service.jobs import Work
 from solvent.ml.workers.service.open_disputes import list_open_disputes
-from solvent.ml.workers.service.session import Session, read_options
+from solvent.ml.workers.service.session import Session, read_audit, read_options
 from solvent.ml.workers.service.strategy import HasStrategy, Strategy
 from solvent.ml.workers.tolerant.challenges import challenge_magnitude
 from solvent.ml.workers.tolerant.profiling import continue_profile
@@ -55,7 +55,6 @@ from solvent.runtime.pallets.proofs.storage import (
     FAILED,
     OPENED,
     PASSED,
-    REPLACED,
     REVEALING,
     SEALED,
     WINDOW,
@@ -111,7 +110,7 @@ class Verifier(HasStrategy):
         read = self.session.chain.read
         own_tasks: dict[bytes, Task] = {task_id: task for task_id in task_ids if (task := read(tasks.TASKS, task_id))}
         self._forget(self._attempts.update(own_tasks))
-        self._assignments.update(filter(self._read_audit, own_tasks), block)
+        self._assignments.update(filter(partial(read_audit, self.session), own_tasks), block)
         self.session.prefetch(
             profiles.PROFILES, (profiles.ProfileKey(task_id, self.session.account) for task_id in task_ids)
         )
@@ -125,7 +124,7 @@ class Verifier(HasStrategy):
             if profile.status in AT_WORK and profile.status != profiles.DRAWN:
                 self.profiling.resume(entry.id, entry.spec)
             yield from list_profile_duties(entry.task, profile)
-        audit = self._read_audit(entry.id)
+        audit = read_audit(self.session, entry.id)
         if audit is None:
             return
         self.session.metrics.duties[entry.id] = FINED_FOR.get(audit.status, "")
@@ -145,7 +144,7 @@ class Verifier(HasStrategy):
 
     def _audit(self, task_id: bytes, status: str) -> bool:
         task = read_task(self.session.chain, task_id)
-        audit = self._read_audit(task_id)
+        audit = read_audit(self.session, task_id)
         with self.session.reservations.working(task_id):
             if task is None or audit is None or audit.status != status:
                 return False
@@ -222,16 +221,6 @@ class Verifier(HasStrategy):
     def secret(self, task_id: bytes, attempt: int) -> bytes:
         """Return the draw secret for one audit."""
         return secret_of(self.session, task_id, attempt, b"")
-
-    def _read_audit(self, task_id: bytes) -> Audit | None:
-        """Return this worker's audit of the task's latest proof."""
-        board: Board | None = self.session.chain.read(proofs.AUDITS, task_id)
-        if board is None:
-            return None
-        for audit in reversed(board.audits):
-            if audit.verifier == self.session.account and audit.status != REPLACED:
-                return audit
-        return None
 
     def _restore(self, proved: ProvedTask, audit: Audit) -> bool:
         """Get back one lost state or replay of an audit, before a deadline runs for it. Return whether there was one.
@@ -398,7 +387,7 @@ class Verifier(HasStrategy):
     def _has_work(self, task_id: bytes) -> bool:
         """Return whether a resting task should wake, to challenge a magnitude or to take a share of its full audit."""
         task = self.session.chain.read(tasks.TASKS, task_id)
-        audit = self._read_audit(task_id)
+        audit = read_audit(self.session, task_id)
         if task is None or audit is None:
             return False
         is_in_window = self.session.chain.read(proofs.AUDITS, task_id).phase == WINDOW

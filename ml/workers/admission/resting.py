@@ -20,7 +20,7 @@ from solvent.ml.workers.inputs.task_inputs import measure_task, reserve_task
 from solvent.ml.workers.outage.obligations import is_resting
 from solvent.ml.workers.proved_task import TaskEntry
 from solvent.ml.workers.service.agenda import PlannedJob, plan_jobs
-from solvent.ml.workers.service.session import Session
+from solvent.ml.workers.service.session import Session, read_audit
 from solvent.runtime.pallets import groups, proofs, system, tasks, workers
 from solvent.runtime.pallets.proofs.overdue import UNAUDITED_DAYS
 from solvent.runtime.parameters import day_blocks
@@ -48,8 +48,11 @@ def list_irreplaceable(session: Session, role: str) -> dict[bytes, int]:
     if role != workers.SOLVER:
         return {}
     read = session.chain.read
+    unstaked = list_unstaked(session, role)
+    for descriptor in (tasks.TASKS, tasks.FOOTPRINTS, groups.READERS, proofs.SEARCH_RECORDS):
+        session.prefetch(descriptor, unstaked)
     disk_by_task = {}
-    for task_id in list_unstaked(session, role):
+    for task_id in unstaked:
         task: tasks.Task | None = read(tasks.TASKS, task_id)
         if task is None or task.spec.mode != tasks.TOLERANT or _is_overdue(session, task_id):
             continue
@@ -99,14 +102,8 @@ def wake(session: Session, role: str, entry: TaskEntry) -> bool:
     """
     trains = role == workers.SOLVER
     task_inputs, need = measure_task(session, entry.id, entry.spec, trains)
-    states = 0 if trains else bound_states(session, task_inputs, _count_required(session, entry.id))
+    audit = read_audit(session, entry.id)
+    states = 0 if trains else bound_states(session, task_inputs, len(audit.required) if audit else 0)
     need = replace(need, disk=need.disk + states, states=states, overhead=compute_overhead(task_inputs.workloads))
     reserve_task(session, task_inputs, need, is_taken=False)
     return True
-
-
-def _count_required(session: Session, task_id: bytes) -> int:
-    """Return how many segments this verifier's audit of a task must cover."""
-    board: proofs.Board | None = session.chain.read(proofs.AUDITS, task_id)
-    audits = board.audits if board else ()
-    return max((len(audit.required) for audit in audits if audit.verifier == session.account), default=0)

@@ -42,7 +42,8 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import disputes, profiles, system, tasks, workers
-from solvent.runtime.pallets.proofs import Proof
+from solvent.runtime.pallets.proofs import Audit, Board, Proof
+from solvent.runtime.pallets.proofs.storage import AUDITS, REPLACED
 from solvent.runtime.pallets.tasks.required_version import are_kept_by_verifiers
 
 POLL_SECONDS = 0.2
@@ -293,6 +294,17 @@ def is_owed_by_verifiers(session: Session, task_id: bytes) -> bool:
 def read_options(session: Session, task_id: bytes) -> tasks.Options:
     """Return a task's options."""
     return session.chain.read(tasks.OPTIONS, task_id) or tasks.NO_OPTIONS
+
+
+def read_audit(session: Session, task_id: bytes) -> Audit | None:
+    """Return this worker's audit of a task's latest proof, unless it was replaced."""
+    board: Board | None = session.chain.read(AUDITS, task_id)
+    if board is None:
+        return None
+    for audit in reversed(board.audits):
+        if audit.verifier == session.account and audit.status != REPLACED:
+            return audit
+    return None
 
 
 class FolderInUse(SolventError):
