@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import logging
 import os
+from contextlib import ExitStack
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 import click
@@ -160,7 +162,9 @@ def _load_genesis(
 @command.command(sections=SECTIONS)
 @_node_options
 @JSON
-def check(chain: str | None, base_path: Path | None, joining: Joining, as_json: bool, **_: Any) -> None:
+def check(
+    chain: str | None, base_path: Path | None, temporary: bool, joining: Joining, as_json: bool, **_: Any
+) -> None:
     """Check that a node can run here: keys, disk, ports, peers and clock.
 
     Takes the same options as `solvent node`. The check lasts a few seconds, changes nothing, and works while the node
@@ -170,15 +174,21 @@ def check(chain: str | None, base_path: Path | None, joining: Joining, as_json: 
 
     if chain is None and joining.invitation is None:
         raise click.UsageError("specify the network with --chain or --join")
+    if temporary and base_path is not None:
+        raise click.UsageError("--tmp and --base-path cannot be combined")
     # No check needs a test network's upgrades, which may be in a database that the running node has locked.
-    genesis, default_folder = _load_genesis(chain, joining.invitation, base_path, temporary=chain in TEST_NETWORKS)
+    genesis, default_folder = _load_genesis(chain, joining.invitation, base_path, temporary or chain in TEST_NETWORKS)
     if has_one_author(genesis):
         raise click.UsageError("a development chain has no network, so there is nothing to check")
     validate_startable(genesis)
-    folder = base_path or default_base_path(default_folder)
-    if not is_used(folder):
-        refuse_old_name(chain)
-    print_checks(check_node(joining, genesis, folder), "solvent node", as_json)
+    with ExitStack() as stack:
+        if temporary:  # not `base_path_of`, which also deletes the chains of killed commands
+            folder = Path(stack.enter_context(TemporaryDirectory()))
+        else:
+            folder = base_path or default_base_path(default_folder)
+        if not is_used(folder):
+            refuse_old_name(chain)
+        print_checks(check_node(joining, genesis, folder), "solvent node", as_json)
 
 
 def _run(config: NetworkConfig, name: str, is_pinned: bool, join: Invitation | None) -> None:

@@ -18,6 +18,7 @@ from solvent.cli.checks import print_checks
 from solvent.cli.node import readiness
 from solvent.cli.node.main import command
 from solvent.cli.node.readiness import judge
+from solvent.cli.paths import default_base_path
 from solvent.node.network_probe import ProbeResult
 from solvent.p2p.host import SocketHost
 
@@ -53,6 +54,21 @@ def test_a_stopped_nodes_chain_is_left_unopened_and_not_vouched_for(tmp_path: Pa
     assert lines["data"].startswith("?")
     assert "needs a new --base-path" in lines["data"]
     assert {path: path.stat().st_mtime_ns for path in tmp_path.rglob("*")} == files
+
+
+def test_a_temporary_node_is_checked_without_the_default_data_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    monkeypatch.setattr(readiness, "_find_running", lambda *_: None)
+    monkeypatch.setattr(readiness, "probe_network", lambda *_: ProbeResult(2, 5, reached={True}))
+    Database(default_base_path("local") / "db").close()
+    assert "data" in run_check()[1]
+    _, lines = run_check("--tmp")
+    assert "data" not in lines
+    assert str(tmp_path) not in lines["disk"]
+    code, _ = run_check("--tmp", "--base-path", str(tmp_path))
+    assert code == 2
 
 
 @pytest.mark.parametrize("is_running", [False, True])
