@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from unittest import mock
 
 from click.testing import CliRunner
@@ -118,17 +119,32 @@ class Network:
         done = subprocess.run(self._on(machine, release, command), capture_output=True, text=True, check=False)
         assert done.returncode == 0, done.stdout + done.stderr
 
-    def require_script_confirmed(self, machine: Path) -> list[str]:
-        """Replay all that the machine's folder ``model`` certifies, and check that it is the script's training. Return
-        the warnings."""
+    def require_script_confirmed(self, machine: Path) -> None:
+        """Check that the machine's folder ``model`` replays, and is the script's training."""
+        report = self._verify(machine, exit_code=0)
+        assert any("compiles to the certified program" in line for line in report["established"])
+
+    def require_other_compiler(self, machine: Path, release: str) -> None:
+        """Check that the machine's folder ``model`` replays, and has the script's data and base model. Only its program
+        is in doubt, and the verdict says this about the ``release`` in which to compare that."""
+        report = self._verify(machine, exit_code=3)
+        program, advice = report["unconfirmed"]
+        assert re.match("Cannot confirm the program: the (task file|script) compiles to another one", program), program
+        assert release in advice, advice
+        assert "Compare it with --task in that release" in advice
+        for subject in ("training data", "base model"):
+            assert any(line.endswith(f"{subject} has the certified root.") for line in report["established"])
+
+    def _verify(self, machine: Path, exit_code: int) -> dict[str, Any]:
+        """Replay all of the machine's folder ``model``, compare it with the script, and return the report."""
         trusted = ("--genesis", self.client.genesis_hash().hex(), *ACCEPTING)
         checks = ("--task", str(self.folder / "task.py"), "--replay", "all")
         with mock.patch.object(task_files, "run_capture", capture_here):
             result = CliRunner().invoke(verify, [str(machine / "model"), *trusted, *checks, "--json"])
-        assert result.exit_code == 0, result.output + str(result.exception)
-        report = json.loads(result.stdout)
-        assert any("compiles to the certified program" in line for line in report["established"])
-        return list(report["warnings"])
+        assert result.exit_code == exit_code, result.output + str(result.exception)
+        report: dict[str, Any] = json.loads(result.stdout)
+        assert {claim["subject"]: claim["standing"] for claim in report["claims"]}["computation"] == "checked"
+        return report
 
     def _on(self, machine: Path, release: Path | None, command: list[str]) -> list[str]:
         """Return a command as run on a machine, which is its working and data directory, by a release or this build."""

@@ -1,4 +1,4 @@
-"""What the real release 0.5.0 trained with gradient accumulation, whose program has another order of nodes today."""
+"""A classifier that real releases trained with gradient accumulation, and that compiles to another program today."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ from tests.support.sealed import unpack_release
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800), pytest.mark.usefixtures("library_warnings", "elsewhere")]
 
 
-def test_it_is_confirmed_and_not_paid_again_and_a_new_task_has_its_bits(tmp_path: Path) -> None:
-    release = unpack_release("0.5.0", tmp_path / "release")
+@pytest.mark.parametrize("version", ["0.5.0", "0.7.0"])
+def test_it_replays_and_is_not_paid_again_and_a_new_task_has_its_bits(version: str, tmp_path: Path) -> None:
+    release = unpack_release(version, tmp_path / "release")
     with running_network(tmp_path) as network:
         network.write_script(loads_best=False, accumulation=2)
         paid = tmp_path / "paid"
@@ -24,7 +25,7 @@ def test_it_is_confirmed_and_not_paid_again_and_a_new_task_has_its_bits(tmp_path
         payments = network.read_payments()
         weights = read_weights(paid)
         network.certify(paid, release)
-        network.require_script_confirmed(paid)
+        network.require_other_compiler(paid, version)
 
         for results in ("final", "out"):
             shutil.rmtree(paid / results)

@@ -60,7 +60,7 @@ def test_a_killed_solver_node_and_script_change_neither_the_bits_nor_the_price(
     assert read_weights(killed) == read_weights(tmp_path / "undisturbed")
 
 
-def test_what_0_4_0_paid_for_is_confirmed_and_not_paid_again_and_what_it_began_resumes(
+def test_what_0_4_0_paid_for_replays_and_is_not_paid_again_and_what_it_began_resumes(
     network: Network, tmp_path: Path
 ) -> None:
     release = unpack_release("0.4.0", tmp_path / "release")
@@ -71,7 +71,7 @@ def test_what_0_4_0_paid_for_is_confirmed_and_not_paid_again_and_what_it_began_r
     weights = read_weights(finished)
     assert len(set(weights.values())) == payments.tasks == 3  # one for each epoch
     network.certify(finished, release)
-    network.require_script_confirmed(finished)
+    network.require_other_compiler(finished, "like those of 0.4.0")
 
     for results in ("final", "out"):
         shutil.rmtree(finished / results)
@@ -89,4 +89,4 @@ def test_what_0_4_0_paid_for_is_confirmed_and_not_paid_again_and_what_it_began_r
     assert network.read_payments().tasks == 2 * payments.tasks
     assert read_weights(interrupted) == weights
     network.certify(interrupted)
-    network.require_script_confirmed(interrupted)
+    network.require_other_compiler(interrupted, "does not name the release")
