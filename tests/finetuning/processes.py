@@ -78,6 +78,7 @@ class Payments(NamedTuple):
     calls: int
     tasks: int
     paid: int
+    """Without the storage of models, which is free if the script has its copy before a validator has signed."""
 
 
 class Network:
@@ -202,7 +203,9 @@ class Network:
     def read_payments(self) -> Payments:
         calls = self.client.read(system.NONCES, account_of(seed_of("//Submitter")))
         submitted = [task for _, task in self.client.items(tasks.TASKS)]
-        return Payments(calls, len(submitted), sum(map(paid_for, submitted)))
+        payments = [payment for task in submitted for payment in task.payments]
+        storage = sum(payment.amount for payment in payments if payment.role == tasks.PaymentRole.STORAGE)
+        return Payments(calls, len(submitted), sum(map(paid_for, submitted)) - storage)
 
 
 @contextmanager

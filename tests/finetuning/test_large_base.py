@@ -11,7 +11,6 @@ from transformers import AutoModelForCausalLM, Qwen3Config
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
-from solvent.ml.submitter.accounting.budget import price_demand
 from solvent.ml.submitter.engine.submission import build_call
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.request import Request
@@ -69,4 +68,6 @@ def test_qwen3_8b_with_lora_of_rank_32_keeps_its_guarantees(tmp_path: Path) -> N
     sizes = [kind.bytes for _, _, kind in check_bytes(record.train).state]
     placed = sum(size for size, root in zip(sizes, client.read(tasks.FROZEN, task_id), strict=True) if not root)
     assert (round(sum(sizes) / GIB, 1), round(placed / GIB, 1)) == (16.2, 1.0)
-    assert blobs.pot_for(network.blobs, placed) < price_demand(client, task_id) < blobs.pot_for(network.blobs, 2 * GIB)
+    kept = client.read(tasks.MODELS, task_id)
+    assert placed < kept.size < 2 * GIB
+    assert blobs.pot_for(network.blobs, GIB // 2) < kept.fee <= blobs.pot_for(network.blobs, kept.size)
