@@ -70,4 +70,4 @@ def test_qwen3_8b_with_lora_of_rank_32_keeps_its_guarantees(tmp_path: Path) -> N
     assert (round(sum(sizes) / GIB, 1), round(placed / GIB, 1)) == (16.2, 1.0)
     kept = client.read(tasks.MODELS, task_id)
     assert placed < kept.size < 2 * GIB
-    assert blobs.pot_for(network.blobs, GIB // 2) < kept.fee <= blobs.pot_for(network.blobs, kept.size)
+    assert blobs.pot_for(network.blobs, placed - 2**20) < kept.fee <= blobs.pot_for(network.blobs, kept.size)
