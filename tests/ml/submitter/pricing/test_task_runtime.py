@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
@@ -17,6 +18,7 @@ import solvent
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.cli.root import solvent as command
+from solvent.client import Client
 from solvent.ml.submitter import Request
 from solvent.ml.submitter.accounting.journal import Journal
 from solvent.ml.submitter.errors import UnsupportedRuntime
@@ -29,6 +31,7 @@ from solvent.runtime.parameters import DEV, TESTNET
 from solvent.runtime.releases.versions import draft_version, newest_sealed
 from tests.support.node import dev_process
 from tests.support.notebook import Notebook
+from tests.support.waiting import until
 
 NEWEST = newest_sealed()
 DATA = (torch.arange(16.0).reshape(8, 2) / 16, torch.arange(8.0).reshape(8, 1) / 8)
@@ -123,10 +126,11 @@ def test_a_half_paid_run_resumes_after_the_upgrade(
 
 
 @pytest.mark.story
-@pytest.mark.timeout(50)
 def test_a_new_development_chain_takes_a_private_task_at_once(task_file: Path) -> None:
     readers = [word for name in ("//Solver", "//Verifier") for word in ("--for", to_ss58(account(name)))]
-    with dev_process("--tmp", "--block-time", "60") as (_, url):
+    with dev_process("--tmp", "--block-time", "60") as (_, url), Client(url) as client, ThreadPoolExecutor(1) as pool:
+        first_block = pool.submit(until, lambda: client.read(system.NUMBER) >= 1, 50)  # sooner than an idle one
         arguments = ["task", "submit", str(task_file), "--from", "//Submitter", "--yes", "--url", url, *readers]
         done = CliRunner().invoke(command, arguments)
+        first_block.result()
     assert done.exit_code == 0, done.output
