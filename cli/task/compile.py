@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 @option(
     "--one-program",
     is_flag=True,
-    help="Use one step program for all batches, as tolerant mode and runtime version 7 require.",
+    help="Use one step program for all batches, as tolerant mode requires.",
 )
 @VERBOSE
 @JSON
