@@ -49,12 +49,15 @@ def list_irreplaceable(session: Session, role: str) -> dict[bytes, int]:
         return {}
     read = session.chain.read
     unstaked = list_unstaked(session, role)
-    for descriptor in (tasks.TASKS, tasks.FOOTPRINTS, groups.READERS, proofs.SEARCH_RECORDS):
-        session.prefetch(descriptor, unstaked)
+    session.prefetch(tasks.TASKS, unstaked)
+    tolerant = [
+        task_id for task_id in unstaked if (task := read(tasks.TASKS, task_id)) and task.spec.mode == tasks.TOLERANT
+    ]
+    for descriptor in (tasks.FOOTPRINTS, groups.READERS, proofs.SEARCH_RECORDS):
+        session.prefetch(descriptor, tolerant)
     disk_by_task = {}
-    for task_id in unstaked:
-        task: tasks.Task | None = read(tasks.TASKS, task_id)
-        if task is None or task.spec.mode != tasks.TOLERANT or _is_overdue(session, task_id):
+    for task_id in tolerant:
+        if _is_overdue(session, task_id):
             continue
         footprint: tasks.Footprint | None = read(tasks.FOOTPRINTS, task_id)
         if footprint is not None and (session.folder / task_id.hex()).exists():
@@ -102,8 +105,10 @@ def wake(session: Session, role: str, entry: TaskEntry) -> bool:
     """
     trains = role == workers.SOLVER
     task_inputs, need = measure_task(session, entry.id, entry.spec, trains)
-    audit = read_audit(session, entry.id)
-    states = 0 if trains else bound_states(session, task_inputs, len(audit.required) if audit else 0)
+    states = 0
+    if not trains:
+        audit = read_audit(session, entry.id)
+        states = bound_states(session, task_inputs, len(audit.required) if audit else 0)
     need = replace(need, disk=need.disk + states, states=states, overhead=compute_overhead(task_inputs.workloads))
     reserve_task(session, task_inputs, need, is_taken=False)
     return True
