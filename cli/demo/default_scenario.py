@@ -25,10 +25,9 @@ from solvent.cli.output import warn
 from solvent.client import Client
 from solvent.ml.submitter.engine.submission import submit_bundle
 from solvent.ml.submitter.events import Display
-from solvent.ml.submitter.pricing.audit_level import choose_assurance
 from solvent.ml.submitter.pricing.costs import price
 from solvent.ml.submitter.pricing.task_terms import DEFAULT_TOLERANT_INTERVAL, TRAINING_BLOCKS, allow_time
-from solvent.ml.submitter.request import DEFAULT_REQUEST, DEFAULT_TOLERANCE
+from solvent.ml.submitter.request import DEFAULT_TOLERANCE
 from solvent.ml.submitter.tasks.results import fetch_result
 from solvent.ml.submitter.tasks.snapshots import Snapshot, follow, take_snapshot
 from solvent.ml.training.bundle import Bundle, Terms
@@ -39,7 +38,7 @@ from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import disputes, proofs, workers
 from solvent.runtime.pallets.proofs import Board
 from solvent.runtime.pallets.proofs.storage import PASSED
-from solvent.runtime.pallets.tasks import NO_OPTIONS, SAMPLED, Estimate, Options, Task, TaskSpec, segment_count
+from solvent.runtime.pallets.tasks import NO_OPTIONS, Estimate, Options, Task, TaskSpec, segment_count
 
 TASK_SECONDS = 1800.0
 """How long a whole task may take, on a slow machine that has other work to do."""
@@ -93,10 +92,8 @@ def submit(
     return submit_bundle(client, derive_seed(SUBMITTER), bundle, spec, options=options), spec, estimate
 
 
-def submit_default(client: Client, bundle: Bundle, sampled_audits: int) -> tuple[bytes, TaskSpec, Estimate]:
-    """Submit a bundle with the chain's default audit. If that is sampled, it has ``sampled_audits`` segments."""
-    if choose_assurance(client, DEFAULT_REQUEST) == SAMPLED:
-        return submit(client, bundle, make_terms(bundle, sampled_audits))
+def submit_default(client: Client, bundle: Bundle) -> tuple[bytes, TaskSpec, Estimate]:
+    """Submit a bundle with a full audit, which is the default."""
     return submit(client, bundle, make_terms(bundle, audits=1), Options(full_audit=True))
 
 
@@ -151,7 +148,7 @@ def run_cheated_task(demo: DemoEnvironment, client: Client, bundle: Bundle) -> t
         raise ScenarioFailed("the honest solver did not leave the market")
     cheat = demo.start_worker("cheat", "solver", CHEAT, "--strategy", "corrupt")
     demo.wait_for_worker(client, CHEAT, workers.SOLVER, cheat)
-    name, spec, _ = submit_default(client, bundle, sampled_audits=1024)
+    name, spec, _ = submit_default(client, bundle)
     demo.printer.narrate(
         f"The verifier replays all {segment_count(spec) - 1} segments of task 2, and the initialisation. The only "
         "solver on the market is Eve, who falsifies one multiplication."

@@ -237,7 +237,7 @@ def run_default_scenario(demo: DemoEnvironment, steps: int) -> tuple[dict[str, A
     client, bundle = prepare(demo, steps, (HONEST_VERIFIER, HONEST_SOLVER, WATCHER))
     demo.printer.narrate("A solver, a verifier and a whistleblower are running.")
     demo.printer.heading("1. An honest task")
-    name, spec, estimate = submit_default(client, bundle, sampled_audits=3)
+    name, spec, estimate = submit_default(client, bundle)
     demo.printer.narrate(
         f"{spec.steps} steps of {spec.data.batch_size} images: {estimate.gas:,} gas, "
         f"{show_amount(estimate.escrow, 'up')} in escrow, at most {show_amount(estimate.solver_fee, 'up')} of it for "

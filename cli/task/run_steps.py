@@ -90,7 +90,7 @@ def _save(run: Run, trained: Trained, out: Path) -> None:
         trained.save(out)
 
 
-def format_resume_command(run: Run, suri: str | None) -> str:
+def _format_resume_command(run: Run, suri: str | None) -> str:
     """Return the command that resumes a run, without a secret."""
     words = ["solvent", "task", "resume", run.name]
     if suri:
@@ -101,7 +101,7 @@ def format_resume_command(run: Run, suri: str | None) -> str:
 @contextmanager
 def explaining_resume(run: Run, suri: str | None) -> Iterator[None]:
     """End the program if a run is interrupted or fails, and print the command that resumes it."""
-    resume = "  " + format_resume_command(run, suri)
+    resume = "  " + _format_resume_command(run, suri)
     try:
         yield
     except KeyboardInterrupt:

@@ -15,7 +15,7 @@ from solvent.cli.output import print_json, say
 from solvent.cli.suri import read_secret
 from solvent.cli.task.options import ACCEPT, SECTIONS, paying_options, take_request, task_options
 from solvent.cli.task.report import offer_document, show_estimate
-from solvent.cli.task.run_steps import confirm_payment, explaining_resume, format_resume_command
+from solvent.cli.task.run_steps import confirm_payment, explaining_resume
 from solvent.client import Client
 from solvent.development import is_own_chain
 from solvent.keys import account_of
@@ -100,7 +100,3 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
             say("That command says when you may switch off.")
         if keeping:
             say(keeping)
-            return
-        say("With the same --from, that command also demands the model if the solver withholds it.")
-        if budget is not None:
-            say(f"That is paid on top of --budget. To stay within it: {format_resume_command(run, suri)}")

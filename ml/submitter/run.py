@@ -67,7 +67,7 @@ from solvent.ml.submitter.matching.detection_guarantee import Guarantee, log_war
 from solvent.ml.submitter.matching.missing_workers import find_shortage
 from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Finished, Job, Plan, Round, Rule, Single
-from solvent.ml.submitter.pricing.audit_level import with_assurance, with_assurance_of
+from solvent.ml.submitter.pricing.audit_level import choose_assurance, with_assurance_of
 from solvent.ml.submitter.pricing.task_terms import with_price_limit
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
@@ -232,7 +232,7 @@ class Run:
             plan.rule.require_measurable(run.builder.bundle)
             if plan.ranks_models and not all(bundle.record.test_samples for bundle in run.builder.bundles.values()):
                 raise NotMeasurable("ranking the variants needs a test set: make DATA a pair (train, test)")
-            request = patiently(client, partial(with_assurance, client, request))
+            request = replace(request, assurance=choose_assurance(request))
             # Workers may have come or gone during the compilation.
             run._set_request(patiently(client, partial(with_price_limit, client, request)))
             run._price_for_current_workers()

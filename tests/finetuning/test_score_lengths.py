@@ -230,13 +230,3 @@ def test_a_private_score_does_not_show_its_lengths(notebook: Notebook) -> None:
         statement = read_statement(Path(folder), name_statement(score.task, is_local=True))
         certified = verify_tasks(statement.evidence)
         assert len(certified.get_plan(certified.last.spec).programs) == count
-
-
-@pytest.mark.thorough
-def test_a_runtime_without_plans_gives_the_same_bits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    model, rows = tiny.build_llama(), make_texts([*[7] * 12, 41])
-    notebook = Notebook(tmp_path, monkeypatch, tasks.PLANS_SINCE - 1)
-    settled = solvent.evaluate(model, rows, batch_size=1, **terms_of(notebook))
-    notebook.close()
-    local = solvent.evaluate(model, rows, batch_size=1, local=True)
-    assert all(settled.rows[name].tobytes() == column.tobytes() for name, column in local.rows.items())

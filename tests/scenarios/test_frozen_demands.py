@@ -20,7 +20,6 @@ from solvent.client import BlobFailed
 from solvent.ml.adversaries.cheats import Forger, train_segment
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.backend.inputs.start_state import Start
-from solvent.ml.submitter.accounting.budget import estimate_demand
 from solvent.ml.submitter.engine import pay_once
 from solvent.ml.submitter.matching.detection_guarantee import FROZEN_CONDITION, summarize_guarantees
 from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot
@@ -367,16 +366,3 @@ def test_a_private_state_is_placed_and_read_whole_whatever_a_node_calls_frozen(
     placed = list_placed(market, task_id)
     assert [len(placed[segment]) for segment in range(1, CHECKPOINTS)] == [len(layout)] * 3
     assert not market.run_until(task_id, "settled").slashes
-
-
-def test_the_reserve_for_a_demand_leaves_out_the_frozen_weights(
-    bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    market.verifier("//Verifier1").turn()
-    market.solver("//Solver1").turn()
-    offer = make_offer(market.chain, bundle, REQUEST)
-    assert offer.guarantee.omits_frozen
-    whole = offer._replace(needs=offer.needs._replace(guarantee=replace(offer.guarantee, omits_frozen=False)))
-    monkeypatch.setattr(tasks, "MODELS_SINCE", system.RULES_VERSION + 1)  # as on a runtime that places no models
-    monkeypatch.setattr(blobs, "pot_for", lambda _, size: size)  # holders are paid by the MiB, and both fit in one
-    assert estimate_demand(market.chain, offer) < estimate_demand(market.chain, whole)

@@ -6,7 +6,7 @@ A crash can therefore leave the journal with more than was paid, but never with 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client, Outcome
@@ -27,7 +27,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import blobs, disputes, groups, session, system, tasks
 from solvent.runtime.pallets.disputes.demands import DEMANDS_VERSION
-from solvent.runtime.pallets.tasks.frozen import list_changing_sizes, locate_frozen
+from solvent.runtime.pallets.tasks.frozen import locate_frozen
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME
 from solvent.runtime.pallets.tasks.pricing import state_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes, check_steps
@@ -39,7 +39,6 @@ from solvent.runtime.vm.plan import unpack_steps
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 if TYPE_CHECKING:
-    from solvent.ml.submitter.pricing.offer import Offer
     from solvent.ml.training.bundle import Bundle
 
 FEE_RISE_DIVISOR = 8
@@ -281,21 +280,11 @@ def estimate_fees(  # noqa: PLR0913 - all that decides the fees
     return _price_calls(client, calls, is_proxy) + storage_fees
 
 
-def estimate_demand(client: Client, offer: Offer) -> int:
-    """Return the most that a demand for the model of an offer's task costs, besides its own and its answer's fee."""
+def estimate_demand(client: Client) -> int:
+    """Return the most that a demand for the model of a new task costs, besides its own and its answer's fee."""
     from solvent.ml.workers.admission.demand_costs import compute_receipt_fees  # the workers are slow to import
 
-    if client.read(system.RUNTIME_VERSION) >= tasks.MODELS_SINCE:
-        return _allow_for_rise(compute_receipt_fees(client))
-    record = offer.bundle.record
-    program = offer.bundle.programs.first
-    if offer.guarantee.omits_frozen:
-        frozen = locate_frozen(program, check_bytes(record.init) if record.init else None)
-        size = sum(list_changing_sizes(program, frozen))
-    else:
-        size = sum(sealed_sizes(program))
-    task = cast(tasks.Task, offer)  # the price depends only on the estimate
-    return _price_delivery(client, task, size) + _allow_for_rise(compute_receipt_fees(client))
+    return _allow_for_rise(compute_receipt_fees(client))
 
 
 def estimate_naming_fee(client: Client, is_proxy: bool) -> int:

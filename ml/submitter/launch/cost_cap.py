@@ -64,7 +64,7 @@ def estimate_reserve(run: Run, quote: Quote) -> int:
 
     It also suffices to replace one cancelled task. Unlike the quote, it need not be in the account when the run starts.
     """
-    demands = sum(estimate_demand(run.client, price.offer) for price in quote.prices)
+    demands = len(quote.prices) * estimate_demand(run.client) if quote.prices else 0
     lost_listing_fee = max((price.offer.estimate.listing_fee for price in quote.prices), default=0)
     reserve = FEE_RESERVE * quote.fees + max(demands, lost_listing_fee)
     for entry in run.journal.current_entries.values():

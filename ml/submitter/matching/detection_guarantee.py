@@ -26,7 +26,7 @@ FROZEN_CONDITION = (
 HOURS_OFF = 16
 """The hours a day for which an estimate's example has honest verifiers switched off."""
 SEGMENTS = "Verifiers check the work in segments, the stretches between two checkpoints."
-WITHOUT_VERIFIER = "The task may then wait for ever. Before runtime version 8, it can be paid without an audit."
+WITHOUT_VERIFIER = "The task may then wait for ever."
 OVERCOUNTED = (
     "The chain knows only a part of the memory that so large a program needs. It may count and draw verifiers that "
     f"have too little, and these decline. {WITHOUT_VERIFIER}"
@@ -78,8 +78,6 @@ class Guarantee:
     """Whether that is what its checkpoints need to be demanded."""
     may_be_overcounted: bool = False
     """Whether the chain's pool may include verifiers that ``pool`` leaves out for their memory."""
-    always_audits: bool = False
-    """Whether the chain settles no task before its audit is complete."""
 
     @property
     def assurance(self) -> Assurance:
@@ -138,7 +136,7 @@ class Guarantee:
         subject = "A single segment beyond the tolerance" if self._is_tolerant else "A single false segment"
         caught = f"{subject} is caught with probability"
         honest = f"{show_percent(self.honest_detection)} if its verifiers are honest"
-        if not self.can_demand_states or not (self.pool.verifiers or self.always_audits):
+        if not self.can_demand_states:
             return f"{subject} may go unnoticed"
         if not self.pool.verifiers:
             return f"The task waits until a verifier can audit it. {caught} {honest}, and not at all if they collude"
@@ -221,7 +219,7 @@ def compute_guarantee(
     drawn = pools.estimate(spec, options)
     loss = estimate.solver_lock if is_slashable else 0
     segments, audits, verifiers = coverage_of(spec, options)
-    verifiers = min(verifiers, max(drawn.pool.verifiers, 1 if pools.always_audits else 0))
+    verifiers = min(verifiers, max(drawn.pool.verifiers, 1))
     safe_stake = pools.compute_safe_stake(drawn)
     # A pool that has shrunk may have fewer members than the task asks for.
     fewest_verifiers = min(verifiers, _count_fewest(drawn.bonds, safe_stake))
@@ -258,7 +256,6 @@ def compute_guarantee(
         omits_frozen=pools.omits_frozen,
         fits_only_without_frozen=pools.fits_only_without_frozen,
         may_be_overcounted=has_small_verifiers and options.recompute and pools.has_deep_program,
-        always_audits=pools.always_audits,
     )
 
 

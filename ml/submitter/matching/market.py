@@ -117,7 +117,7 @@ def find_needs(
     program_version, footprint = _find_version_and_footprint(client, bundle, spec, options)
     if pools.omits_frozen:
         program_version = max(program_version, tasks.FROZEN_SINCE)
-    if options.full_audit and client.read(system.RUNTIME_VERSION) >= KEEPERS_SINCE:
+    if options.full_audit:
         program_version = max(program_version, KEEPERS_SINCE)
     # Any option concerns the solver, but only a full audit concerns the verifiers.
     solver_version = program_version if options == NO_OPTIONS else max(program_version, tasks.OPTIONS_SINCE)

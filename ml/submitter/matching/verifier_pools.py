@@ -27,8 +27,6 @@ from solvent.runtime.releases.quotes import pool_as_of
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
-ALWAYS_AUDITED_SINCE = 8
-"""The first runtime version that settles no task before its audit is complete."""
 
 
 def compute_catch_chance(bonds: Sequence[int], stake: int, bad_stake: int, draws: int, smallest: int) -> int:
@@ -138,11 +136,6 @@ class Pools:
     def has_leases(self) -> bool:
         """Whether the chain notices workers that go offline."""
         return not system.has_one_author(self._state)
-
-    @property
-    def always_audits(self) -> bool:
-        """Whether a proof waits for its verifiers, however long that takes."""
-        return system.RUNTIME_VERSION.get(self._state) >= ALWAYS_AUDITED_SINCE
 
     @cached_property
     def _smallest_bond(self) -> int:

@@ -13,7 +13,7 @@ from solvent.client import Client
 from solvent.errors import InsufficientBalance, UnknownTask
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.matching.verifier_pools import ALWAYS_AUDITED_SINCE
+from solvent.ml.submitter.tasks.settled_audits import ALWAYS_AUDITED_SINCE
 from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.outputs.segment_replays import SegmentReplays, choose_segments, count_segments
 from solvent.ml.submitter.retry import Waiting

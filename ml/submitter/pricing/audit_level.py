@@ -9,34 +9,17 @@ from __future__ import annotations
 from dataclasses import replace
 
 from solvent.client import Client
-from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.ml.submitter.request import Request
 from solvent.runtime.pallets import tasks
 
-FULL_BY_DEFAULT_SINCE = 8
-"""The first runtime version in which an outage does not cost the larger stakes of a full audit."""
 
-
-def choose_assurance(client: Client, request: Request) -> str:
+def choose_assurance(request: Request) -> str:
     """Return the level of a request's audit: `tasks.FULL`, unless the request asks for a sample."""
     if request.assurance is not None:
         return request.assurance
     if request.audits is not None or request.mode == tasks.TOLERANT:
         return tasks.SAMPLED
-    return tasks.FULL if require_task_runtime(client) >= FULL_BY_DEFAULT_SINCE else tasks.SAMPLED
-
-
-def may_become_full(client: Client, request: Request) -> bool:
-    """Return whether a sampled audit gives way to a full one, if that deters the request's ``value`` for less."""
-    is_open = request.assurance is None and request.audits is None
-    return is_open and bool(request.deterred) and choose_assurance(client, request) == tasks.SAMPLED
-
-
-def with_assurance(client: Client, request: Request) -> Request:
-    """Return the request with its level, so that all tasks of a run share it, also after a runtime upgrade."""
-    if may_become_full(client, request):
-        return request
-    return replace(request, assurance=choose_assurance(client, request))
+    return tasks.FULL
 
 
 def with_assurance_of(client: Client, request: Request, task_id: bytes | None) -> Request:

@@ -115,24 +115,19 @@ def _count_training_segments(spec: TaskSpec) -> int:
     return tasks.segment_count(spec) - 1  # the first is the initialization
 
 
-def list_alternatives(
-    client: Client, spec: TaskSpec, options: Options, may_add: bool, may_be_full: bool
-) -> Iterator[tuple[TaskSpec, Options]]:
-    """Yield a task as it is, with more audits if it ``may_add`` some, and with a full audit if it ``may_be_full``."""
-    yield spec, options
+def list_alternatives(client: Client, spec: TaskSpec, options: Options, may_add: bool) -> Iterator[TaskSpec]:
+    """Yield a task as it is, and with more sampled audits if it ``may_add`` some."""
+    yield spec
     segments = _count_training_segments(spec)
     maximum_audits = min(segments, client.read(system.PARAMETERS).market.maximum_audits)
     if not may_add or options.full_audit:
         return
     for audits in range(spec.audits + 1, maximum_audits + 1):
-        yield replace(spec, audits=audits), options
-    if may_be_full:
-        audits, verifiers = divide_audit(segments, spec.verifiers)
-        yield replace(spec, audits=audits, verifiers=verifiers), replace(options, full_audit=True)
+        yield replace(spec, audits=audits)
 
 
 def choose_cheapest_audit(
-    client: Client, bundle: Bundle, alternatives: list[tuple[TaskSpec, Options]], pools: Pools
+    client: Client, bundle: Bundle, alternatives: list[TaskSpec], options: Options, pools: Pools
 ) -> tuple[TaskSpec, Options]:
     """Return the cheapest alternative whose stake half of the solvers could lock, or else at least one solver.
 
@@ -140,9 +135,7 @@ def choose_cheapest_audit(
 
     :raises InvalidRequest: No alternative deters the value. The message says what would work.
     """
-    _, requested_options = alternatives[0]
-    value = requested_options.deterred
-    choices = sorted(_list_choices(client, bundle, alternatives, pools, value), key=lambda choice: choice.escrow)
+    choices = sorted(_list_choices(client, bundle, alternatives, options, pools), key=lambda choice: choice.escrow)
     cheapest = choices[0]
     stake_limits = _list_stake_limits(client, bundle, cheapest, pools.allowlist)
     highest_limit = max(stake_limits)
@@ -155,31 +148,32 @@ def choose_cheapest_audit(
     if cheapest.spec.steps == 1 and least_staked.stake <= highest_limit:
         # One step, such as the last merge of shards, costs next to nothing, so its price limit is raised instead.
         return replace(least_staked.spec, price_limit=_compute_sufficient_limit(least_staked)), least_staked.options
-    raise InvalidRequest(_explain_refusal(value, choices, least_staked, highest_limit))
+    raise InvalidRequest(_explain_refusal(options.deterred, choices, least_staked, highest_limit))
 
 
 def _list_choices(
-    client: Client, bundle: Bundle, alternatives: list[tuple[TaskSpec, Options]], pools: Pools, value: int
+    client: Client, bundle: Bundle, alternatives: list[TaskSpec], options: Options, pools: Pools
 ) -> list[Choice]:
     """Price the alternatives whose pool can deter anything. Raises `InvalidRequest` if every pool is too narrow."""
     feasible = []
     pool_shares = []
-    for spec, options in alternatives:
+    for spec in alternatives:
         drawn = pools.estimate(spec, options)
         if drawn.pool.verifiers >= spec.verifiers:
-            feasible.append((spec, options))
+            feasible.append(spec)
             pool_shares.append(drawn.pool.share)
     if not feasible:  # the estimate says that the task would wait, and promises only what holds without those verifiers
-        return [_price(client, bundle, spec, options, pools.market.catch_chance) for spec, options in alternatives]
+        return [_price(client, bundle, spec, options, pools.market.catch_chance) for spec in alternatives]
 
     choices = []
-    for spec, options in feasible:
+    for spec in feasible:
         catch_chance = pools.catch_chance(spec, options, chosen=True)
         if catch_chance:
             choices.append(_price(client, bundle, spec, options, catch_chance))
     if not choices:
+        value = show_amount(options.deterred, "up")
         raise InvalidRequest(
-            f"no stake can deter `value` {show_amount(value, 'up')}: verifiers with {show_percent(max(pool_shares))} "
+            f"no stake can deter `value` {value}: verifiers with {show_percent(max(pool_shares))} "
             "of all verifier stake could be drawn, and none of them can be relied on. Without `value`, the estimate "
             "says why"
         )

@@ -23,7 +23,6 @@ from solvent.ml.submitter.matching.market import (
 )
 from solvent.ml.submitter.matching.verifier_pools import Pools
 from solvent.ml.submitter.matching.worker_snapshot import WorkerSnapshot, take_worker_snapshot
-from solvent.ml.submitter.pricing.audit_level import may_become_full
 from solvent.ml.submitter.pricing.audit_sizing import choose_cheapest_audit, list_alternatives, split_audit
 from solvent.ml.submitter.pricing.block_space import require_block_space, validate_depth
 from solvent.ml.submitter.pricing.cached_reads import with_cached_reads
@@ -155,14 +154,10 @@ def _offer_for_pools(
     # The price limit decides who could be drawn, so it is settled first.
     spec, _ = price_covering_fees(client, bundle, spec, replace(options, deterred=0))
     if options.deterred:
-        unsplit = list_alternatives(
-            client, spec, options, may_add=request.audits is None, may_be_full=may_become_full(client, request)
-        )
-        alternatives = []
-        for audited_spec, audit_options in unsplit:
-            alternatives.append((split_audit(pools, audited_spec, audit_options), audit_options))
+        audited_specs = list_alternatives(client, spec, options, may_add=request.audits is None)
+        alternatives = [split_audit(pools, audited, options) for audited in audited_specs]
         limit_for_fees = spec.price_limit
-        spec, options = choose_cheapest_audit(client, bundle, alternatives, pools)
+        spec, options = choose_cheapest_audit(client, bundle, alternatives, options, pools)
         if spec.price_limit > limit_for_fees:
             limit_for_stake = spec.price_limit
     else:

@@ -71,7 +71,7 @@ def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Te
     interval = usable_interval(request, default_interval, part.steps)
     seed, order_seed = part.seeds or (secrets.randbits(63), secrets.token_bytes(32))
     segments = -(-part.steps // interval)
-    audits, verifiers = _choose_audit(request, choose_assurance(client, request), segments, market)
+    audits, verifiers = _choose_audit(request, choose_assurance(request), segments, market)
     return training.bundle.Terms(
         salt=training.proof.READS_PARTIAL + secrets.token_bytes(24),
         base=part.base,
@@ -121,7 +121,7 @@ def options_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request
     options = choose_deadline_options(client, bundle, spec, request.min_speed)
     return replace(
         options,
-        full_audit=choose_assurance(client, request) == tasks.FULL,
+        full_audit=choose_assurance(request) == tasks.FULL,
         challenge_blocks=_choose_challenge_window(client, bundle, spec, options, request.challenge_blocks),
         # The user's `value` (--value) is the chain's `deterred`: what tampering might gain. The chain's own `value` is
         # something else: what a refuted proof costs the submitter. No request sets that; a run does, for a task that

@@ -39,9 +39,7 @@ class MissingReceipts:
 def places_data(client: Client) -> bool:
     """Return whether a new task on this network waits until its data are placed."""
     network = client.read(system.PARAMETERS)
-    if network.blobs.receipts:
-        return True
-    return not network.block.instant_finality and client.read(system.RUNTIME_VERSION) >= tasks.KEEPING_SINCE
+    return bool(network.blobs.receipts) or not network.block.instant_finality
 
 
 def needs_placement(client: Client, task_id: bytes, at: bytes | None = None) -> bool:

@@ -11,11 +11,13 @@ from solvent.client import Client
 from solvent.extrinsics.balance_checks import Reader
 from solvent.machine.atomic_files import write_atomically
 from solvent.ml.submitter.errors import NoResult
-from solvent.ml.submitter.matching.verifier_pools import ALWAYS_AUDITED_SINCE
 from solvent.reads.proven import read_confirmed
 from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.proofs.migration import AUDITED_SINCE
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES, SettlementHash
+
+ALWAYS_AUDITED_SINCE = 8
+"""The first runtime version that settles no task before its audit is complete."""
 
 
 def require_audited(client: Client, task_id: bytes, *, with_ancestors: bool = False) -> None:

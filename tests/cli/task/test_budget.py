@@ -25,6 +25,7 @@ from solvent.ml.submitter import run
 from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, list_runs
 from solvent.ml.submitter.engine.collector import Collector
 from solvent.ml.submitter.outputs.delivery import Delivery
+from solvent.ml.submitter.pricing import task_runtime
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.workers.audit import withheld_checkpoints
 from solvent.runtime.errors import SolventError
@@ -121,9 +122,9 @@ def words(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
 def payer(
     words: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> Iterator[Payer]:
-    """A submitter on a runtime version: by default the newest, and `LAST_DEMANDING` in a test with ``demanded``."""
+    """A submitter on the newest runtime version, or on `LAST_DEMANDING` in a test with ``demanded``."""
     monkeypatch.chdir(tmp_path)
-    version = LAST_DEMANDING if "demanded" in request.fixturenames else getattr(request, "param", 0)
+    version = LAST_DEMANDING if "demanded" in request.fixturenames else 0
     with closing(Notebook(tmp_path, monkeypatch, version)) as notebook:
         modules = [sys.modules[f"solvent.cli.task.{name}"] for name in ("submit", "train", "sweep", "evaluate")]
         for module in (*modules, run):
@@ -142,18 +143,6 @@ def test_every_command_with_a_budget_is_tried_here() -> None:
 def test_a_run_finishes_within_the_lowest_budget_that_it_accepts(payer: Payer, line: str) -> None:
     budget = payer.quote(line)
     payer.pay(line, "--budget", budget)
-    assert 0 < payer.most_spent <= budget
-
-
-@pytest.mark.parametrize("payer", [LAST_DEMANDING], indirect=True)
-def test_a_submission_with_a_budget_names_the_command_that_follows_it_within_that_budget(
-    payer: Payer, words: dict[str, str]
-) -> None:
-    budget = payer.quote("submit COMPILED")
-    terms = ["--price-limit", "10", "--from", SUBMITTER, "--budget", str(budget), "--yes"]
-    submitted = CliRunner().invoke(command, ["submit", words["COMPILED"], *terms], catch_exceptions=False)
-    (line,) = re.findall(r"To stay within it: solvent task (.*) --from", submitted.output)
-    payer.pay(line)
     assert 0 < payer.most_spent <= budget
 
 
@@ -191,23 +180,8 @@ def demanded(payer: Payer, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     return demanded
 
 
-@pytest.mark.thorough(except_cases=["train COMPILED --part 4"])
-@pytest.mark.parametrize("line", [NEW_RUNS[0], *NEW_RUNS[2:]])
-def test_without_a_budget_every_withheld_model_is_demanded(payer: Payer, demanded: list[bytes], line: str) -> None:
-    payer.pay(line)
-    (journal,) = list_runs().values()
-    assert sorted(demanded) == sorted(entry.task for entry in journal.entries)
-    assert payer.most_spent * TOKEN <= journal.limit
-
-
-@pytest.mark.thorough
-@pytest.mark.parametrize("loses_journal", [False, True])
-def test_a_call_without_a_budget_shows_its_cap_and_demands_a_withheld_model(
-    payer: Payer,
-    demanded: list[bytes],
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-    loses_journal: bool,
+def test_a_paid_call_without_a_budget_or_a_journal_shows_its_cap_and_demands_a_withheld_model(
+    payer: Payer, demanded: list[bytes], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def train() -> None:
         torch.manual_seed(0)
@@ -216,13 +190,13 @@ def test_a_call_without_a_budget_shows_its_cap_and_demands_a_withheld_model(
         solvent.train(*objects, steps=4, batch_size=3, **payer.notebook.terms | {"budget": None})
 
     monkeypatch.setattr("builtins.input", lambda _: "y")
-    if loses_journal:
-        with monkeypatch.context() as once_submitted:
-            once_submitted.setattr(Collector, "collect", interrupt)
-            with pytest.raises(KeyboardInterrupt):
-                train()
-        shutil.rmtree(data_path("runs"))
-        capsys.readouterr()
+    with monkeypatch.context() as last_release:
+        last_release.setattr(task_runtime, "newest_sealed", lambda: LAST_DEMANDING)
+        last_release.setattr(Collector, "collect", interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            train()
+    shutil.rmtree(data_path("runs"))
+    capsys.readouterr()
     train()
     (journal,) = list_runs().values()
     assert demanded == [journal.result]

@@ -106,16 +106,10 @@ def test_the_state_within_a_task_is_computed_by_its_order(bundle: Bundle, notebo
         assert compute_state_root(checkpoints.replay(step)) == compute_state_root(local.state_at(step))
 
 
-@pytest.mark.parametrize(
-    ("version", "mode", "reason"), [(7, "exact", "this network's runtime"), (0, "tolerant", "tolerant mode")]
-)
-def test_a_compiled_plan_is_refused_where_a_task_has_one_program(
-    version: int, mode: Any, reason: str, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with closing(Notebook(tmp_path, monkeypatch, version)) as notebook:
-        with pytest.raises(InvalidRequest, match=f"has 2 step programs, and {reason}.* Nothing was paid"):
-            create(notebook, bundle, request=replace(REQUEST, mode=mode)).start(10**12)
-        assert not notebook.client.read(system.NONCES, account(SUBMITTER))
+def test_a_compiled_plan_is_refused_where_a_task_has_one_program(bundle: Bundle, notebook: Notebook) -> None:
+    with pytest.raises(InvalidRequest, match=r"has 2 step programs, and tolerant mode.* Nothing was paid"):
+        create(notebook, bundle, request=replace(REQUEST, mode="tolerant")).start(10**12)
+    assert not notebook.client.read(system.NONCES, account(SUBMITTER))
 
 
 def test_a_private_task_does_not_publish_the_lengths_of_its_rows(
@@ -128,16 +122,6 @@ def test_a_private_task_does_not_publish_the_lengths_of_its_rows(
     with pytest.raises(InvalidRequest, match="would show how long the sequences"):
         create(notebook, packed, request=request).start(10**12)
     assert not notebook.tasks
-
-
-def test_a_call_on_runtime_7_refuses_a_short_batch_that_it_cannot_train(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    script = run_script()
-    with closing(Notebook(tmp_path, monkeypatch, version=7)) as notebook:
-        with pytest.raises(TooManyShapes, match="this network's runtime"):
-            solvent.train(*script["build"](), script["DATA"], epochs=2, **notebook.terms)
-        assert not notebook.tasks
 
 
 @pytest.mark.parametrize(("version", "limit"), [(6, ProgramLimit.OLD_RUNTIME), (99, ProgramLimit.NONE)])

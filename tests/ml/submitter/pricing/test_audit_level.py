@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import shutil
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +18,6 @@ from solvent.ml.submitter import Request
 from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, list_runs
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.plan import Parts
-from solvent.ml.submitter.pricing import audit_level
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.tasks.task_files import capture
 from solvent.ml.training.bundle import Bundle
@@ -45,6 +44,14 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebo
         yield opened
 
 
+@contextmanager
+def sampling_by_default(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Create runs as the releases did whose default audit was sampled."""
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr("solvent.ml.submitter.run.choose_assurance", lambda _: tasks.SAMPLED)
+        yield
+
+
 def list_levels(notebook: Notebook) -> list[bool]:
     """Return whether the audit of each task is full."""
     return [(notebook.client.read(tasks.OPTIONS, one) or tasks.NO_OPTIONS).full_audit for one in notebook.tasks]
@@ -60,29 +67,18 @@ def test_only_a_request_for_a_sample_or_for_tolerant_mode_gets_a_sampled_audit(
     assert [offer.spec.verifiers for offer in offers] == [1] * 6
 
 
-@pytest.mark.parametrize(("version", "words"), [(0, "The task waits until a verifier can"), (7, "may go unnoticed")])
-def test_an_estimate_without_verifiers_says_whether_the_task_waits_for_one(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bundle: Bundle, version: int, words: str
-) -> None:
-    with closing(Notebook(tmp_path, monkeypatch, version)) as notebook:
-        notebook.site.market.leave(VERIFIER)
-        text = price_task(notebook.me, bundle, Request()).assurance.text
-    assert words in text
-    assert ("with probability 100% if its verifiers are honest" in text) == (not version)
-
-
-def test_runtime_7_keeps_the_sampled_default(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bundle: Bundle) -> None:
-    with closing(Notebook(tmp_path, monkeypatch, version=7)) as notebook:
-        run = Run.create(notebook.me.seed, notebook.client, bundle)
-        assert (run.quote.rounds[0][0].offer.assurance.level, run.journal.request["assurance"]) == ("sampled",) * 2
+def test_an_estimate_without_verifiers_says_that_the_task_waits_for_one(notebook: Notebook, bundle: Bundle) -> None:
+    notebook.site.market.leave(VERIFIER)
+    text = price_task(notebook.me, bundle, Request()).assurance.text
+    assert "The task waits until a verifier can" in text
+    assert "with probability 100% if its verifiers are honest" in text
 
 
 @pytest.mark.parametrize("is_stored", [True, False], ids=["this release", "an earlier one"])
 def test_a_run_goes_on_with_the_audit_of_its_quote(
     notebook: Notebook, bundle: Bundle, monkeypatch: pytest.MonkeyPatch, is_stored: bool
 ) -> None:
-    with monkeypatch.context() as before_upgrade:
-        before_upgrade.setattr(audit_level, "FULL_BY_DEFAULT_SINCE", 2**63)
+    with sampling_by_default(monkeypatch):
         run = solvent.submit(bundle, budget=50, plan=Parts(30), account=notebook.me.seed, node=notebook.client)
     assert list_levels(notebook) == [False]
     if not is_stored:
@@ -109,8 +105,7 @@ def test_a_script_that_paid_for_a_sampled_default_neither_pays_again_nor_is_refu
         optimizer = torch.optim.SGD(model.parameters(), lr=rate)
         return solvent.train(model, nn.MSELoss(), optimizer, data, steps=200, batch_size=4, **terms)
 
-    with monkeypatch.context() as before_upgrade:
-        before_upgrade.setattr(audit_level, "FULL_BY_DEFAULT_SINCE", 2**63)
+    with sampling_by_default(monkeypatch):
         train(budget=10_000)
     ((task_id, _),) = notebook.tasks.items()
     budget = 1.05 * notebook.client.read(tasks.TASKS, task_id).estimate.escrow / 10**9

@@ -34,4 +34,4 @@ def test_a_task_whose_memory_the_chain_undercounts_is_not_said_to_wait(
     task = mock.Mock(price_limit=1)
     obstacle = market.find_obstacle(client, task, task, task, size, may_draw_smaller)
     assert "it needs 1,024 MiB of memory" in obstacle
-    assert ("without an audit" in obstacle, "would wait" in obstacle) == (may_draw_smaller, not may_draw_smaller)
+    assert ("which decline" in obstacle, "would wait" in obstacle) == (may_draw_smaller, not may_draw_smaller)
