@@ -46,6 +46,7 @@ from solvent.ml.generation.prompts import Prompt, build_prompt, validate_positio
 from solvent.ml.local.evaluator import LocalEvaluator
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.accounting.task_names import TASK_ID
+from solvent.ml.submitter.engine.early_refusal import require_task_runtime_unless_resumable
 from solvent.ml.submitter.engine.publication import require_consent_unless_resumable, with_consent
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.evaluate_call.evaluator import NetworkEvaluator
@@ -241,6 +242,7 @@ class SolventLM(HFLM):  # type: ignore[misc]
         if not self._local_device and not get_stand_in():  # drafting takes long
             with connected(self._account) as (_, client):
                 require_consent_unless_resumable(client, self._request)
+                require_task_runtime_unless_resumable(client)
         return generate_texts(self.model, prompts, _parse_batch_size(self._draft_batch_size), self._find_refuted)
 
     def _find_refuted(self, texts: Collection[Text]) -> set[Text]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ from solvent.ml.submitter.accounting.budget import estimate_fees
 from solvent.ml.submitter.engine.compilation import require_known_first_step
 from solvent.ml.submitter.pricing.offer import make_offer
 from solvent.ml.submitter.pricing.program_limits import choose_limit
+from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.ml.submitter.tasks.private_tasks import explain_allowlist_shortage, resolve_allowlist
 from solvent.ml.training.program_limit import limiting_programs
 
@@ -32,11 +34,10 @@ def estimate(file: Path | str, url: str, as_json: bool, verbose: bool, **options
     request = take_request(options, file)
     steps = options["steps"]
     batch_size = options["batch_size"]
-    with (
-        Client(url) as client,
-        limiting_programs(choose_limit(client, request)),
-        opened(file, reach=request.hosting.reach, steps=steps, batch_size=batch_size) as bundle,
-    ):
+    with Client(url) as client, ExitStack() as stack:
+        require_task_runtime(client)
+        stack.enter_context(limiting_programs(choose_limit(client, request)))
+        bundle = stack.enter_context(opened(file, reach=request.hosting.reach, steps=steps, batch_size=batch_size))
         require_known_first_step(client, bundle, request.start)
         offer = make_offer(client, bundle, request)
         allowlist = resolve_allowlist(client, request.readers)

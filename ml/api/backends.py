@@ -14,6 +14,7 @@ from solvent.ml.backend.inputs.cache_holds import holding_weights, read_limit
 from solvent.ml.backend.inputs.start_state import FRESH
 from solvent.ml.submitter.account import Submitter
 from solvent.ml.submitter.engine.cache_limit import prune_weights, pruning_on_refusal
+from solvent.ml.submitter.engine.early_refusal import require_task_runtime_unless_resumable
 from solvent.ml.submitter.engine.publication import require_consent, require_consent_unless_resumable
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.pricing.program_limits import choose_limit
@@ -68,6 +69,7 @@ def training_on_network(
 
     with connected(account) as (secret_key, client):
         require_consent_unless_resumable(client, request)
+        require_task_runtime_unless_resumable(client)
         payer = Payer(secret_key, client, request, budget, name)
         with pruning_on_refusal(), limiting_programs(choose_limit(client, request)), holding_weights() as folder:
             yield NetworkBackend(PaidCall(payer=payer, folder=folder, **fields))
@@ -91,6 +93,7 @@ def recording_for_network(
         raise InvalidRequest("a recording is exact, and starts from the model as it is: leave out `mode` and `start`")
     with connected(account) as (secret_key, client):
         require_consent(client, request)
+        require_task_runtime_unless_resumable(client)
         if folder is not None:
             require_certifiable(client)
         payer = Payer(secret_key, client, request, budget, name)

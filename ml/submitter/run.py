@@ -68,6 +68,7 @@ from solvent.ml.submitter.matching.missing_workers import find_shortage
 from solvent.ml.submitter.matching.worker_snapshot import take_worker_snapshot, write_worker_snapshot
 from solvent.ml.submitter.plan import ONLY_JOB, ONLY_VARIANT, Finished, Job, Plan, Round, Rule, Single
 from solvent.ml.submitter.pricing.audit_level import choose_assurance, with_assurance_of
+from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.ml.submitter.pricing.task_terms import with_price_limit
 from solvent.ml.submitter.request import DEFAULT_REQUEST, Request, parse_solv
 from solvent.ml.submitter.retry import Waiting, log, patiently, repeat
@@ -142,6 +143,7 @@ def submit(  # noqa: PLR0913 - what to train, and how to pay for it
         if client is not node:
             owned.callback(client.close)
         require_consent(client, request)
+        patiently(client, partial(require_task_runtime, client))
         create = partial(Run.create, secret_key, client, source, plan, request, name, accept=accept)
         run = compile_within_budget(client, request, plan, limit, create, require_affordable)
         require_affordable(run)

@@ -27,7 +27,6 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import run_locally
 from solvent.ml.training.program_limit import ProgramLimit, limiting_programs
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import tasks
 from solvent.runtime.vm.plan import unpack_steps
 from tests.finetuning import tiny
 from tests.solvent.certificates.local_folders import read_verdict

@@ -205,6 +205,12 @@ def genesis_of(client: Client | None) -> str:
         return ""
 
 
+def has_sent_tasks(client: Client) -> bool:
+    """Return whether this machine has a note or a run on the chain. Without one, no call finds a paid task."""
+    has_notes = any(note.chain == genesis_of(client) for _, note in read_notes())
+    return has_notes or any(journal.chain == client.genesis_hash() for journal in list_runs().values())
+
+
 def read_public_names(client: Client | None) -> dict[bytes, str]:
     """Return the task names on chain; none if no node answers."""
     try:

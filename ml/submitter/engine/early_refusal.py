@@ -1,4 +1,4 @@
-"""Refusing a budget that is too small before the slow comparison with PyTorch.
+"""Refusing an unsupported runtime before the compilation, and a small budget before the slow comparison with PyTorch.
 
 The compiler asks whether to compare as soon as it has the programs. Only an estimate is possible then, so the estimate
 never refuses: it only postpones the comparison until the work has its real quote.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, TypeVar
@@ -16,16 +17,32 @@ from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.capture.host.child_process import MAY_COMPARE
+from solvent.ml.submitter.accounting.task_names import has_sent_tasks
 from solvent.ml.submitter.engine.builder import Builder
 from solvent.ml.submitter.engine.quote import Quote
+from solvent.ml.submitter.errors import UnsupportedRuntime
 from solvent.ml.submitter.plan import ONLY_VARIANT, Parts, Plan, Single
+from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.retry import patiently
 from solvent.runtime.errors import SolventError
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import BundleRecord
 
 Compiled = TypeVar("Compiled")
+
+
+def require_task_runtime_unless_resumable(client: Client) -> None:
+    """Do as `require_task_runtime` if this machine has sent nothing to the chain.
+
+    Otherwise the call may be paid already, and only its compiled program can tell.
+    """
+    try:
+        patiently(client, partial(require_task_runtime, client))
+    except UnsupportedRuntime:
+        if not has_sent_tasks(client):
+            raise
 
 
 def compile_within_budget(

@@ -7,8 +7,7 @@ from dataclasses import replace
 from solvent.client import Client
 from solvent.development import is_on_loopback
 from solvent.errors import UnknownNetwork
-from solvent.ml.submitter.accounting.journal import list_runs
-from solvent.ml.submitter.accounting.task_names import genesis_of, read_notes
+from solvent.ml.submitter.accounting.task_names import has_sent_tasks
 from solvent.ml.submitter.errors import InvalidRequest
 from solvent.ml.submitter.request import Request
 from solvent.reads.proven import is_development_chain
@@ -44,8 +43,5 @@ def require_consent_unless_resumable(client: Client, request: Request) -> None:
 
     Otherwise the call may resume a task, which needs no consent, and only its compiled program can tell.
     """
-    if not lacks_consent(client, request):
-        return
-    has_notes = any(note.chain == genesis_of(client) for _, note in read_notes())
-    if not has_notes and all(journal.chain != client.genesis_hash() for journal in list_runs().values()):
+    if lacks_consent(client, request) and not has_sent_tasks(client):
         require_consent(client, request)

@@ -23,7 +23,7 @@ from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.capture.user_step.wrappers import unwrap
 from solvent.ml.capture.validate.mode_switches import has_own_modes
 from solvent.ml.submitter.accounting.task_names import TASK_ID
-from solvent.ml.submitter.engine.early_refusal import compile_within_budget
+from solvent.ml.submitter.engine.early_refusal import compile_within_budget, require_task_runtime_unless_resumable
 from solvent.ml.submitter.engine.publication import require_consent_unless_resumable
 from solvent.ml.submitter.errors import InvalidRequest, NoResult, PartFailed
 from solvent.ml.submitter.evaluate_call.runs import (
@@ -94,6 +94,7 @@ class NetworkEvaluator(Evaluator):
     def choose_base(self, model: Any, destination: Destination | None) -> bytes | None:
         request = self._request
         require_consent_unless_resumable(self._client, request)
+        require_task_runtime_unless_resumable(self._client)
         # The weights of a model that Solvent trained come from its settled state.
         base = request.start.base or find_origin(self._client, model).task
         start = request.start if request.start.base else Start(fine_tunes=base)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
@@ -12,7 +13,9 @@ from solvent.ml.submitter.engine.publication import require_consent
 from solvent.ml.submitter.engine.quote import Quote
 from solvent.ml.submitter.errors import BudgetExceeded
 from solvent.ml.submitter.plan import Plan
+from solvent.ml.submitter.pricing.task_runtime import require_task_runtime
 from solvent.ml.submitter.request import Request
+from solvent.ml.submitter.retry import patiently
 from solvent.ml.submitter.run import Run, require_private_programs
 from solvent.runtime.pallets import tasks
 from solvent.runtime.parameters import TOKEN
@@ -26,12 +29,16 @@ CENT = TOKEN // 100
 def create_within_budget(
     client: Client, request: Request, plan: Plan, budget: int | None, create: Callable[[], Run], public_name: str = ""
 ) -> Run:
-    """Return ``create()``. Raises as `require_consent` before that, and `BudgetExceeded` before the comparison."""
+    """Return ``create()``.
+
+    Raises as `require_consent` and `require_task_runtime` before that, and `BudgetExceeded` before the comparison.
+    """
 
     def require_affordable(run: Run) -> None:
         choose_limit(run, budget, quote_maximum(run, public_name))
 
     require_consent(client, request)
+    patiently(client, partial(require_task_runtime, client))
     run = compile_within_budget(client, request, plan, budget, create, require_affordable)
     require_private_programs(run)
     return run

@@ -13,10 +13,10 @@ from solvent.client import Client
 from solvent.errors import InsufficientBalance, UnknownTask
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import InvalidRequest, NoResult
-from solvent.ml.submitter.tasks.settled_audits import ALWAYS_AUDITED_SINCE
 from solvent.ml.submitter.outputs.delivery import Delivery
 from solvent.ml.submitter.outputs.segment_replays import SegmentReplays, choose_segments, count_segments
 from solvent.ml.submitter.retry import Waiting
+from solvent.ml.submitter.tasks.settled_audits import ALWAYS_AUDITED_SINCE
 from solvent.ml.submitter.tasks.snapshots import take_snapshot
 from solvent.ml.workers.audit.commit_reveal import commit_challenge, has_challenges, require_bond
 from solvent.ml.workers.audit.withheld_checkpoints import StateMissing

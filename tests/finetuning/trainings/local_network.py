@@ -22,6 +22,7 @@ import numpy as np
 import solvent
 from solvent.formats.step_programs import map_steps
 from solvent.ml.submitter import Submitter
+from solvent.ml.submitter.engine import early_refusal
 from solvent.ml.submitter.plan import ONLY_VARIANT, Single
 from solvent.ml.submitter.pricing import program_limits
 from solvent.ml.submitter.tasks.results import Trained
@@ -103,7 +104,8 @@ def _call_train(recipe: Recipe, calls: list[Call], *arguments: Any, **options: A
         stack.enter_context(redirect_stderr(output))
         stack.enter_context(warnings.catch_warnings(action="always"))
         stack.enter_context(mock.patch("warnings.showwarning", lambda message, *_: print(message, file=output)))
-        stack.enter_context(mock.patch.object(program_limits, "require_task_runtime", return_value=RULES_VERSION))
+        for module in (early_refusal, program_limits):
+            stack.enter_context(mock.patch.object(module, "require_task_runtime", return_value=RULES_VERSION))
         stack.enter_context(mock.patch.object(network_backend, "open_run", network.open))
         for module in (paid_training, paid_parts):
             stack.enter_context(mock.patch.object(module, "follow_round", network.follow))

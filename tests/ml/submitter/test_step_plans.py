@@ -29,7 +29,7 @@ from solvent.ml.submitter.pricing import program_limits
 from solvent.ml.submitter.tasks.results import fetch_final_state
 from solvent.ml.training.bundle import COMPARISON_FILE, Bundle
 from solvent.ml.training.hashing import compute_state_root
-from solvent.ml.training.program_limit import ProgramLimit, TooManyShapes
+from solvent.ml.training.program_limit import ProgramLimit
 from solvent.runtime.pallets import balances, system, tasks
 from solvent.runtime.parameters import PRESETS
 from tests.ml.submitter.honest_market import SHORT_BATCHES

@@ -19,6 +19,7 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.cli.root import solvent as command
 from solvent.client import Client
+from solvent.ml.capture.stages.compilation import Compilation
 from solvent.ml.submitter import Request
 from solvent.ml.submitter.accounting.journal import Journal
 from solvent.ml.submitter.errors import UnsupportedRuntime
@@ -86,6 +87,37 @@ def test_a_refusal_names_the_way_out(version: int, parameters: Any, upgrades: li
     client: Any = SimpleNamespace(read=stored.get, call=lambda _: {"version": version, "upgrades": upgrades})
     with pytest.raises(UnsupportedRuntime, match=f"runs runtime version {version}, .*{remedy}"):
         task_runtime.require_task_runtime(client)
+
+
+@pytest.fixture
+def outdated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    """A machine that has sent nothing, on a chain of the runtime before the newest. Any compilation fails."""
+    monkeypatch.setattr(Compilation, "__init__", lambda *_, **__: pytest.fail("it was compiled"))
+    with closing(Notebook(tmp_path, monkeypatch, NEWEST - 1)) as opened:
+        yield opened
+
+
+@pytest.mark.extended
+def test_on_an_old_runtime_a_first_call_is_refused_before_it_is_compiled(outdated: Notebook) -> None:
+    with pytest.raises(UnsupportedRuntime):
+        train(outdated)
+    with pytest.raises(UnsupportedRuntime):
+        solvent.evaluate(nn.Linear(2, 1), DATA, **outdated.terms)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("name", ["estimate", "submit", "train"])
+def test_on_an_old_runtime_a_file_is_refused_before_it_is_run(
+    outdated: Notebook, task_file: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    task_file.write_text("raise RuntimeError('it was run')")
+    with pytest.raises(UnsupportedRuntime):
+        solvent.submit(task_file, budget=50, account=SUBMITTER, node=outdated.client)
+
+    monkeypatch.setattr(f"solvent.cli.task.{name}.Client", lambda _: outdated.client)
+    payer = [] if name == "estimate" else ["--from", SUBMITTER]
+    refused = CliRunner().invoke(command, ["task", name, str(task_file), *payer])
+    assert f"runs runtime version {NEWEST - 1}" in refused.output + str(refused.exception)
 
 
 @pytest.mark.extended
