@@ -110,7 +110,9 @@ class _SharedTlsSocket:
     """
 
     def __init__(self, link: ssl.SSLSocket, lock: AbstractContextManager[Any], closing: socket.socket) -> None:
-        self._link, self._lock, self._closing = link, lock, closing
+        self._link = link
+        self._lock = lock
+        self._closing = closing
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._link, name)
