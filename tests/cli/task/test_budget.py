@@ -180,6 +180,7 @@ def demanded(payer: Payer, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     return demanded
 
 
+@pytest.mark.thorough
 def test_a_paid_call_without_a_budget_or_a_journal_shows_its_cap_and_demands_a_withheld_model(
     payer: Payer, demanded: list[bytes], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
