@@ -28,7 +28,6 @@ from solvent.ml.submitter.accounting.journal import list_runs
 from solvent.ml.submitter.accounting.task_names import read_notes
 from solvent.ml.submitter.engine import collector, pay_once
 from solvent.ml.submitter.outputs import checkpoints
-from solvent.ml.submitter.pricing import task_runtime
 from solvent.ml.submitter.tasks.results import kept_folder
 from solvent.ml.submitter.train_call import open_run
 from solvent.ml.submitter.train_call.trainers import division
@@ -195,19 +194,6 @@ def test_a_call_that_is_killed_pays_once(notebook: Notebook, tmp_path: Path, mom
     solvent.train(trainer := make(tmp_path / "ours", Reporter(), **EVERY_TWO), **notebook.terms)
     assert list(notebook.tasks) == sent
     assert_alike(trainer, train_locally(tmp_path / "plain"))
-
-
-@pytest.mark.thorough
-def test_a_paid_loop_without_its_journal_loads_on_a_runtime_that_takes_no_new_tasks(
-    notebook: Notebook, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    solvent.train(paid := make(tmp_path / "paid", **EVERY_TWO), **notebook.terms)
-    shutil.rmtree(*list_runs())
-    next_version = task_runtime.newest_sealed() + 1
-    monkeypatch.setattr(task_runtime, "newest_sealed", lambda: next_version)
-    solvent.train(trainer := make(tmp_path / "ours", **EVERY_TWO), **notebook.terms)
-    assert len(notebook.tasks) == 1
-    assert_same_bits(trainer, paid)
 
 
 @pytest.mark.thorough

@@ -24,7 +24,7 @@ from solvent.ml.backend.inputs.intervals import DEFAULT_AUDITS, MINIMUM_EXACT_IN
 from solvent.ml.submitter.engine.interim_parts import InterimStops
 from solvent.ml.submitter.engine.node_space import measure_run
 from solvent.ml.submitter.engine.quote import Quote
-from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge, UnsupportedRuntime
+from solvent.ml.submitter.errors import InvalidRequest, TaskTooLarge
 from solvent.ml.submitter.launch.cost_cap import is_within, quote_maximum
 from solvent.ml.submitter.matching.detection_guarantee import find_weakest
 from solvent.ml.submitter.plan import CheckpointStops, Plan, Single, Stops
@@ -79,10 +79,8 @@ def divide_loop(run: Run, requested: RequestedTraining, sent: TaskSpec | None, b
         return
 
     if sent is not None and sent.steps == parts.steps[-1]:
-        with suppress(UnsupportedRuntime):  # a paid task needs no price
-            if _try_one_task(run, parts.steps):
-                return
-        run.replan(CheckpointStops(parts.steps), replace(request, checkpoint_interval=sent.checkpoint_interval))
+        if not _try_one_task(run, parts.steps):
+            run.replan(CheckpointStops(parts.steps), replace(request, checkpoint_interval=sent.checkpoint_interval))
         return
 
     # Only an exact checkpoint can be computed again, if its solver does not serve it.
