@@ -20,9 +20,9 @@ from solvent.amounts import TOKEN
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.in_process import SUBMITTER
 from solvent.ml.backend.inputs.kept_bundles import kept_bundle
-from solvent.ml.submitter.accounting.journal import list_runs
+from solvent.ml.submitter.accounting.journal import JOURNAL_FILE, list_runs
 from solvent.ml.submitter.engine import interim_parts, pay_once
-from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.errors import InvalidRequest, NoResult
 from solvent.ml.submitter.matching import market
 from solvent.ml.submitter.tasks.results import fetch_trained
 from solvent.ml.submitter.train_call.model_origin import find_origin
@@ -299,3 +299,19 @@ def test_a_run_whose_journal_is_lost_prices_and_counts_only_the_remaining_steps(
     (journal,) = list_runs().values()
     assert [done.ranking[0].step for done in journal.rounds] == [4, 8, 12]
     assert len(notebook.tasks) == 3
+
+
+@pytest.mark.thorough
+def test_later_parts_are_not_paid_again_if_the_journal_is_damaged(notebook: Notebook, tmp_path: Path) -> None:
+    solvent.train(paid := make(tmp_path / "first", Reporter(), **EVERY_TWO), **notebook.terms)
+    *_, last_part = notebook.tasks
+    (folder,) = list_runs()
+    (folder / JOURNAL_FILE).write_text("{")
+    with pytest.raises(InvalidRequest, match=f"Nothing was paid: `solvent task result 0x{last_part.hex()}`"):
+        solvent.train(make(tmp_path / "second", Reporter(), **EVERY_TWO), **notebook.terms)
+    assert len(notebook.tasks) == 3
+
+    fetch_trained(notebook.client, last_part, None).load_into(model := Net())
+    assert all(map(torch.equal, model.parameters(), paid.model.parameters()))
+    solvent.train(make(tmp_path / "third", Reporter(), **EVERY_TWO), name="again", **notebook.terms)
+    assert len(notebook.tasks) == 6

@@ -4,7 +4,8 @@ What happens depends on what became of the task that an earlier call sent for th
 
 * There is none, or it has failed, expired or been cancelled: a new run is priced.
 * It is on chain and its journal is here: that run is reopened.
-* It is on chain without a journal: a new run adopts it, and only further parts are priced.
+* It is on chain without a journal: a new run adopts it, and only further parts are priced. If one of those is paid
+  too, the call is refused, since only the journal says how the training was divided.
 * It is not on chain, because the call was interrupted while sending it: a new run is priced, and sends the same spec
   again. That has the same task id, which the chain accepts only once.
 * The same, but this call starts from other weights, so it cannot send that spec: it waits until the account has no call
@@ -42,7 +43,13 @@ from solvent.ml.submitter.train_call.reuse.recorded_seeds import describe_seed
 from solvent.ml.submitter.train_call.reuse.reused_task import reuse_task
 from solvent.ml.submitter.train_call.reuse.search import RequestedTraining
 from solvent.ml.submitter.train_call.reuse.seeds import derive_task_seed
-from solvent.ml.submitter.train_call.reuse.stored_tasks import LOST, decode_spec, read_live_task, write_fingerprint
+from solvent.ml.submitter.train_call.reuse.stored_tasks import (
+    LOST,
+    decode_spec,
+    find_last_part,
+    read_live_task,
+    write_fingerprint,
+)
 from solvent.ml.submitter.train_call.trainers.division import divide_loop, has_stops_of
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.differences import Kind
@@ -56,6 +63,10 @@ WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scal
 OTHER_STOPS = (
     "{name!r} does not end its parts where this trainer reads the weights, so the trainer cannot continue it. Nothing "
     "was paid: `solvent task resume {quoted}` finishes it and writes its model, and a new `name` trains again"
+)
+LOST_JOURNAL = (
+    "the journal of {name!r} is deleted or damaged, so this call would pay for its later parts again. Nothing was "
+    "paid: `solvent task result 0x{last_part}` fetches the model of its last paid part, and a new `name` trains again"
 )
 
 
@@ -138,6 +149,10 @@ def _open_paid_run(
     """Return the run of an earlier call's task, which has a result or may still get one."""
     folder = find_run(earlier.task_id)
     run = Run.open(folder, payer.secret_key, payer.client) if folder else None
+    if run is None and requested.identity.fingerprint.is_loop:
+        last_part = find_last_part(payer.client, earlier.task_id)
+        if last_part != earlier.task_id:
+            raise InvalidRequest(LOST_JOURNAL.format(name=earlier.note.name, last_part=last_part.hex()))
     has_stops = run is not None and has_stops_of(run.plan, requested.identity.plan)
     if earlier.rests_on_confirmation and run is not None:
         if requested.identity.fingerprint.is_loop and not (has_stops and _has_same_updates(run, requested)):

@@ -81,6 +81,18 @@ def list_later_parts(client: Client) -> set[bytes]:
     return later_parts
 
 
+def find_last_part(client: Client, first_part: bytes) -> bytes:
+    """Return the latest live part of a training, by the notes alone. That may be ``first_part`` itself."""
+    notes = read_chain_notes(client)
+    first = notes[first_part]
+    later_parts = list_later_parts(client)
+    for task_id, note in notes.items():
+        is_same_run = (note.name.rpartition(".")[0] + ".1", note.training) == (first.name, first.training)
+        if is_same_run and task_id in later_parts and read_live_task(client, task_id):
+            return task_id
+    return first_part
+
+
 def read_live_task(client: Client, task_id: bytes) -> Task | None:
     """Return a task on chain, if it has a result or may still get one."""
     task: Task | None = client.read(tasks.TASKS, task_id)
