@@ -339,7 +339,8 @@ def solver(states_url: str, corrupt_step: int | None, corrupt_value: int | None,
 
     The solver must accept and prove each task it is drawn for in time, or part of its bond is slashed. If it goes
     offline while it trains, it can be replaced and fined: after a day or more, or as little as ten minutes if it has
-    hardly begun. Checkpoints stay in --work-dir until the task ends, because any segment can be disputed until then.
+    hardly begun. On runtime version 7, minutes can always be enough. Checkpoints stay in --work-dir until the task
+    ends, because any segment can be disputed until then.
     """
     from solvent.ml.adversaries.cheats import solver_strategy
     from solvent.ml.workers.solver import Solver
