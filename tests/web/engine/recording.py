@@ -31,8 +31,8 @@ def _save(path: Path, test: str, opening: bytes, calls: list) -> None:
 class RecordingMachine(kernels.CpuMachine):
     path: Path
 
-    def __init__(self, backend, placement, types) -> None:
-        super().__init__(backend, placement, types)
+    def __init__(self, backend, placement, types, block) -> None:
+        super().__init__(backend, placement, types, block)
         self._calls = []
         test = os.environ.get("PYTEST_CURRENT_TEST", "collection")
         weakref.finalize(self, _save, self.path, test, pickle.dumps((placement, types)), self._calls)
