@@ -158,7 +158,7 @@ def test_a_half_paid_run_resumes_after_the_upgrade(
 
 
 @pytest.mark.story
-def test_a_new_development_chain_takes_a_private_task_at_once(task_file: Path) -> None:
+def test_a_new_development_chain_makes_a_block_at_once_and_takes_a_private_task(task_file: Path) -> None:
     readers = [word for name in ("//Solver", "//Verifier") for word in ("--for", to_ss58(account(name)))]
     with dev_process("--tmp", "--block-time", "60") as (_, url), Client(url) as client, ThreadPoolExecutor(1) as pool:
         first_block = pool.submit(until, lambda: client.read(system.NUMBER) >= 1, 50)  # sooner than an idle one
