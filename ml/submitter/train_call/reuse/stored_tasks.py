@@ -85,12 +85,16 @@ def find_last_part(client: Client, first_part: bytes) -> bytes:
     """Return the latest live part of a training, by the notes alone. That may be ``first_part`` itself."""
     notes = read_chain_notes(client)
     first = notes[first_part]
-    later_parts = list_later_parts(client)
-    for task_id, note in notes.items():
-        is_same_run = (note.name.rpartition(".")[0] + ".1", note.training) == (first.name, first.training)
-        if is_same_run and task_id in later_parts and read_live_task(client, task_id):
-            return task_id
-    return first_part
+    last_part = first_part
+    for task_id, note in reversed(notes.items()):
+        is_namesake = (note.name.rpartition(".")[0] + ".1", note.training) == (first.name, first.training)
+        if not is_namesake or note.written <= first.written:
+            continue
+        if note.name == first.name:  # without the journal, another training could take the name
+            break
+        if read_live_task(client, task_id):
+            last_part = task_id
+    return last_part
 
 
 def read_live_task(client: Client, task_id: bytes) -> Task | None:
