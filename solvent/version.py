@@ -1,3 +1,3 @@
 """The version of this release, which the package's metadata, `solvent.__version__`, the command and nodes report."""
 
-VERSION = "0.7.0"
+VERSION = "0.8.0"

@@ -21,6 +21,7 @@ DIGESTS = {
     5: "4fe123b97c33a722a70f7dc85cff4c26ab30a03e9668e049dee37b660d7ec6c5",
     6: "2cf56ae303997538c155c244498cad26dd47cc9636954721d5f0a8ea83f19722",
     7: "51bf42b87b4628d5c804b8a7e47467f3b4351423d989b2984e1fff19515dfa21",
+    8: "1b5df57feaa482e3d6103128962d7b747579856101bbb09a18e4c8fc3f6d5e4b",
 }
 """Runtime version -> blake2b-256 of its sealed sources. Entries are never changed or removed."""
 
