@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import gc
+import logging
 import os
 import sys
 from collections.abc import Generator, Iterator
@@ -138,11 +139,18 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     # Not for each fixture: two tests on one chain would then draw the same salt, and so the same task id.
     seeds.seed_secrets(item.name)
     child_process.warn.cache_clear()  # it logs each warning once, and an earlier test may have had the same
+    silence_torch_trace()
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
     seeds.seed_generators(item.name)
+    silence_torch_trace()
+
+
+def silence_torch_trace() -> None:
+    """Take pytest's handlers off PyTorch's trace log. While it has any, each fake tensor logs its whole stack."""
+    logging.getLogger("torch.__trace").handlers.clear()
 
 
 @pytest.hookimpl(wrapper=True)
