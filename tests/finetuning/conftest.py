@@ -35,6 +35,12 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
+def without_environment_report(monkeypatch: pytest.MonkeyPatch) -> None:
+    """lm-eval runs ``pip list`` and other programs to describe the machine in each report, which takes a second."""
+    monkeypatch.setattr("torch.utils.collect_env.get_pretty_env_info", lambda: "")
+
+
+@pytest.fixture
 def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
     with closing(Notebook(tmp_path, monkeypatch)) as opened:
         yield opened

@@ -49,7 +49,7 @@ from tests.support.evaluations import copying_labels, terms_of
 from tests.support.notebook import Notebook
 from tests.support.verdicts import ACCEPTED, ACCEPTING, verify_accepting
 
-pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
+pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere", "without_environment_report")
 PAGE = Path(__file__).parents[2] / "docs" / "guides" / "evaluation.md"
 PROMPTS = ("w1", "w2 w9 w4", "w7 w7 w30 w5 w11", "w40 w3", "w8 w21 w13 w34 w55 w1 w2 w3 w5")
 

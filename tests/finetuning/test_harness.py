@@ -34,7 +34,7 @@ from tests.support.evaluations import copying_labels, terms_of
 from tests.support.notebook import Notebook
 from tests.support.verdicts import ACCEPTED, ACCEPTING
 
-pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere")
+pytestmark = pytest.mark.usefixtures("library_warnings", "elsewhere", "without_environment_report")
 MAX_LENGTH = 10
 """Shorter than some requests, which are then cut or divided into windows."""
 KINDS = {
