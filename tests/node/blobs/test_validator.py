@@ -58,7 +58,8 @@ def winners(client: Client) -> tuple[bytes, ...]:
 @pytest.fixture
 def author(tmp_path: Path) -> Iterator[tuple[Node, Client]]:
     """A development chain whose accounts may store nothing of their own accord."""
-    genesis = {**development_genesis(), "parameters": SHORT}
+    short_week = {"disputes": {"clock_blocks": 181}, "blobs": SHORT["blobs"] | {"answer_blocks": 50}}
+    genesis = {**development_genesis(), "parameters": SHORT | short_week}
     with running_node(tmp_path, genesis=genesis, seal_seconds=0.02, blob_account_capacity=1) as running:
         yield running
 
