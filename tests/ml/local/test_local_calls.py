@@ -7,6 +7,7 @@ import runpy
 import signal
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,9 @@ from torch import nn, optim
 from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
+from solvent.cli.ports import reserve_port
 from solvent.cli.root import solvent as command
+from solvent.client import Client
 from solvent.connection.interception import NO_NODE, StandIn, standing_in
 from solvent.errors import NodeUnreachable
 from solvent.ml.backend.inputs.start_state import Start
@@ -271,7 +274,11 @@ def test_a_cell_that_is_run_twice_is_not_told_to_delete_its_folder(tmp_path: Pat
         ({"local": False}, NodeUnreachable, "With local=True"),
     ],
 )
-def test_a_refused_call_leaves_the_model(keywords: dict[str, Any], error: type[Exception], message: str) -> None:
+def test_a_refused_call_leaves_the_model(
+    keywords: dict[str, Any], error: type[Exception], message: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SOLVENT_URL", f"http://127.0.0.1:{reserve_port()}")
+    monkeypatch.setattr("solvent.ml.submitter.run.Client", partial(Client, patience=0.0))
     objects = build()
     untrained = digest_weights(objects[0])
     with pytest.raises(error, match=message):

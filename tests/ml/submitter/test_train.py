@@ -9,6 +9,7 @@ import traceback
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 from unittest.mock import Mock
@@ -22,6 +23,7 @@ from torch.utils.data import DataLoader, TensorDataset
 import solvent
 from solvent.cli.ports import reserve_port
 from solvent.cli.task.main import command
+from solvent.client import Client
 from solvent.errors import NodeUnreachable
 from solvent.ml.backend.inputs.start_state import Start
 from solvent.ml.submitter import Request, Submitter
@@ -196,6 +198,7 @@ def test_nothing_is_paid_without_a_budget_or_an_answer(me: Submitter, monkeypatc
     with pytest.raises(BudgetExceeded, match="nothing was submitted"):
         solvent.train(*call, steps=7)
     monkeypatch.setenv("SOLVENT_URL", f"http://127.0.0.1:{reserve_port()}")
+    monkeypatch.setattr("solvent.ml.submitter.run.Client", partial(Client, patience=0.0))
     with pytest.raises(NodeUnreachable, match=r"`solvent dev --workers` in a terminal, or `solvent\.dev\(\)`"):
         solvent.train(*call, steps=7)
     assert len(list_task_ids(me)) == before
