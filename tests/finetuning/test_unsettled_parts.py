@@ -302,11 +302,20 @@ def test_a_run_whose_journal_is_lost_prices_and_counts_only_the_remaining_steps(
 
 
 @pytest.mark.thorough
-def test_later_parts_are_not_paid_again_if_the_journal_is_damaged(notebook: Notebook, tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_resent", [False, True])
+def test_later_parts_are_not_paid_again_if_the_journal_is_damaged(
+    notebook: Notebook, tmp_path: Path, is_resent: bool
+) -> None:
+    if is_resent:
+        with (
+            mock.patch.object(pay_once, "submit_bundle", side_effect=KeyboardInterrupt),
+            pytest.raises(KeyboardInterrupt),
+        ):
+            solvent.train(make(tmp_path / "first", Reporter(), **EVERY_TWO), **notebook.terms)
     solvent.train(paid := make(tmp_path / "first", Reporter(), **EVERY_TWO), **notebook.terms)
     *_, last_part = notebook.tasks
-    (folder,) = list_runs()
-    (folder / JOURNAL_FILE).write_text("{")
+    for folder in list_runs():
+        (folder / JOURNAL_FILE).write_text("{")
     with pytest.raises(InvalidRequest, match=f"Nothing was paid: `solvent task result 0x{last_part.hex()}`"):
         solvent.train(make(tmp_path / "second", Reporter(), **EVERY_TWO), **notebook.terms)
     assert len(notebook.tasks) == 3

@@ -23,8 +23,10 @@ def adopt_task(journal: Journal, builder: Builder, task_id: bytes, spec: TaskSpe
     clock = builder.client.read(system.CLOCK)
     entry = Entry(round=0, key=ONLY_JOB, name=journal.name, task=task_id, escrow=0, sent_at=clock)
     if state is EntryState.SENDING:
+        job = Job(until=spec.first_step + spec.steps)
+        entry.name += builder.name(job, 0)  # sending writes its note anew, which must stay that of a first part
         entry.mark_sending(spec)
-        entry.escrow = _price_escrow(builder, spec)
+        entry.escrow = _price_escrow(builder, job, spec)
     else:
         entry.is_adopted = True
     journal.entries.append(entry)
@@ -44,7 +46,7 @@ def adopt_task(journal: Journal, builder: Builder, task_id: bytes, spec: TaskSpe
     journal.request = describe_request(replace(builder.request, start=start))
 
 
-def _price_escrow(builder: Builder, spec: TaskSpec) -> int:
+def _price_escrow(builder: Builder, job: Job, spec: TaskSpec) -> int:
     """Return the escrow of a spec with the run's options."""
-    offer, _ = builder.price(Job(until=spec.first_step + spec.steps), done=())
+    offer, _ = builder.price(job, done=())
     return price(builder.client, offer.bundle, spec, offer.options).escrow
