@@ -24,7 +24,7 @@ def adopt_task(journal: Journal, builder: Builder, task_id: bytes, spec: TaskSpe
     entry = Entry(round=0, key=ONLY_JOB, name=journal.name, task=task_id, escrow=0, sent_at=clock)
     if state is EntryState.SENDING:
         job = Job(until=spec.first_step + spec.steps)
-        entry.name += builder.name(job, 0)  # sending writes its note anew, which must stay that of a first part
+        entry.name += builder.name(job, 0)  # sending overwrites the note, so it needs the suffix of a first part
         entry.mark_sending(spec)
         entry.escrow = _price_escrow(builder, job, spec)
     else:
