@@ -41,6 +41,7 @@ $(SOLVENT): pyproject.toml setup.py constraints.txt solvent/version.py ml/exact/
 	@{ test -x $(BIN)/pip && $(BIN)/python $(IS_SUPPORTED); } || { $(PYTHON) $(IS_SUPPORTED) && $(PYTHON) -m venv --clear $(VENV); } || \
 		{ echo "Solvent needs Python 3.11 to 3.13 with its venv module. ./run install finds one, or says how to get it."; exit 1; }
 	@echo "Installing into $(VENV) takes some minutes, once. pip's output goes to $(VENV)/install.log."
+	@$(INSTALL) pip pip  # the one that comes with Python 3.11 takes twice as long to resolve
 	@$(INSTALL) PyTorch torch
 	@$(INSTALL) "Solvent and its kernels" --editable '.[ml]'
 	@rm -rf $(VENV)/lib/python3*/site-packages/trio-stubs  # libp2p brings stubs of an old trio, which would hide trio's own types

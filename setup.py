@@ -55,7 +55,8 @@ class BuildKernels(build_ext):
         compile_serially = self.compiler.compile
 
         def compile_in_parallel(sources: list[str], **options: Any) -> list[str]:
-            with ThreadPoolExecutor(os.cpu_count()) as threads:
+            # Three sources take most of the time. With only two threads, the third would end long after the others.
+            with ThreadPoolExecutor((os.cpu_count() or 1) + 1) as threads:
                 return list(threads.map(lambda source: compile_serially([source], **options)[0], sources))
 
         self.compiler.compile = compile_in_parallel
