@@ -11,6 +11,7 @@
 
 from __future__ import annotations
 
+from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -18,7 +19,8 @@ import pytest
 
 from solvent.bench.market.harness.accounts import account as account
 from solvent.bench.market.harness.accounts import secret_key_of as secret_key_of
-from solvent.bench.market.harness.rules import check_invariants
+from solvent.bench.market.harness.invariants import Invariants
+from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.storage import SortedBackend
 from solvent.runtime import crypto, merkle, registry
 from solvent.runtime.block import (
@@ -49,7 +51,7 @@ from solvent.runtime.executive import (
 from solvent.runtime.genesis import build_genesis, parse_genesis
 from solvent.runtime.pallet import Context, Pallet
 from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, tasks
-from solvent.runtime.state import Map, State
+from solvent.runtime.state import PREFIX_BYTES, Map, State
 from tests.support.untouched import assert_only_fee_and_nonce_changed
 
 R = TypeVar("R", bound=Record)
@@ -69,6 +71,16 @@ def build_call(args: Record) -> Call:
     """The call that takes this argument record."""
     pallet = pallet_of(args)
     return Call(pallet.name, pallet.call_of(args).name, encode(args))
+
+
+@cache
+def find_descriptor(prefix: bytes) -> Any:
+    """The map or value that a pallet declares under this prefix."""
+    for pallet in registry.PALLETS:
+        for descriptor in pallet.storage.values():
+            if prefix == (descriptor.prefix if isinstance(descriptor, Map) else descriptor.key):
+                return descriptor
+    raise KeyError(f"no pallet declares the storage prefix {prefix.hex()}")
 
 
 class TestChain:
@@ -96,7 +108,9 @@ class TestChain:
         self.configure(config)
         self.backend = SortedBackend()
         self._suris = {account(suri): suri for suri in ("//Alice", "//Bob", *(balances or ()))}
-        self._well_formed: dict[bytes, bytes] = {}
+        self._invariants = Invariants()
+        self._checked: dict[bytes, bytes] = {}
+        """The storage as the last `check` saw it."""
         self.nodes: dict[bytes, bytes] = {}
         state = build_genesis(config)
         upgrade(state)
@@ -279,21 +293,20 @@ class TestChain:
 
     def check(self) -> None:
         """Every pallet's invariants; that storage decodes as declared; and that nobody wrote outside a declaration."""
-        state, known = self.state, dict[bytes, Any]()
-        check_invariants(registry, state)
-        for pallet in registry.PALLETS:
-            for descriptor in pallet.storage.values():
-                known[descriptor.prefix if isinstance(descriptor, Map) else descriptor.key] = descriptor
-        for key, data in self.backend.entries.items():
-            descriptor = known[key[:16]]
-            if self._well_formed.get(key) == data:
-                continue
+        entries = self.backend.entries
+        changed = {key for key, _ in entries.items() ^ self._checked.items()}
+        for key in sorted(changed & entries.keys()):
+            descriptor = find_descriptor(key[:PREFIX_BYTES])
             if isinstance(descriptor, Map):
                 assert descriptor.key(descriptor.decode_key(key)) == key
-                descriptor.decode_value(data)
+                descriptor.decode_value(entries[key])
             else:
-                decode(data, descriptor.kind)
-            self._well_formed[key] = data
+                decode(entries[key], descriptor.kind)
+        self._checked.clear()  # in place, since a shallow copy of this chain shares `_invariants` too
+        self._checked.update(entries)
+        changed |= {key[:PREFIX_BYTES] for key in changed}
+        if errors := self._invariants.list_broken(Rules.of(system.RULES_VERSION), self.backend, changed):
+            raise errors[0]
 
     def _commit(self, changes: dict[bytes, bytes | None]) -> bytes:
         self.backend.apply(changes)

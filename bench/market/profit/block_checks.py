@@ -11,7 +11,7 @@ from random import Random
 from typing import Any
 
 from solvent.bench.market.harness.chain import MemoryChain, Sent
-from solvent.bench.market.harness.storage import Recorder
+from solvent.bench.market.harness.invariants import Invariants
 from solvent.bench.market.profit.calls import Generator, calls_of, generate_reactions
 from solvent.bench.market.profit.coalition import NOISE
 from solvent.bench.market.profit.deadline_bounds import DeadlineBounds
@@ -23,7 +23,6 @@ from solvent.runtime.dispute.game import turn
 from solvent.runtime.dispute.moves import Party, Phase
 from solvent.runtime.pallets import disputes, workers
 from solvent.runtime.pallets.disputes.storage import TIMEOUTS, Timeout
-from solvent.runtime.state import State
 
 TURN_OF = {Party.DEFENDER: Phase.REVEAL, Party.CHALLENGER: Phase.SELECT}
 """A phase in which a dispute waits for that party."""
@@ -54,8 +53,7 @@ class BlockChecks:
         self._generator = Generator(Random(f"forks {self.market.chain.seed}"), members, members)
         self._bounds = DeadlineBounds(world.market)
         self._presence = PresenceChecks(world, self.counts)
-        self._inputs: dict[object, set[bytes]] = {}
-        """An invariant's check -> the storage keys and prefixes that it has read."""
+        self._invariants = Invariants()
         self._changed: set[bytes] = set()
         """The keys and prefixes that were written since the invariants were last checked."""
         self._refused: list[Sent] = []
@@ -72,7 +70,8 @@ class BlockChecks:
             return faults
         if not events and all(map(is_free_renewal, sent)):  # only time has passed: the next check covers this block
             return faults
-        faults += self._list_broken_invariants()
+        broken = self._invariants.list_broken(chain.rules, chain.backend, self._changed)
+        faults += [Fault(DEFECT, "invariant", detail=str(error)) for error in broken]
         self._changed.clear()
         faults += self._bounds.list_faults(events)
         numbers = list(disputes.GAMES.keys(chain.state))
@@ -122,23 +121,6 @@ class BlockChecks:
                 counts["disputes that timed out"] += 1
             elif kind == "Withdrawn" and event.account in self.world.accounts:
                 counts["hostile withdrawals"] += 1
-
-    def _list_broken_invariants(self) -> Iterator[Fault]:
-        """Yield the runtime's invariants that do not hold, such as those of issuance, holds and proxies' caps.
-
-        One that has held is checked again only when something has changed that it read.
-        """
-        chain = self.market.chain
-        for pallet in chain.rules.registry.PALLETS:
-            for check in pallet.checks:
-                if check in self._inputs and self._inputs[check].isdisjoint(self._changed):
-                    continue
-                recorder = Recorder(chain.backend)
-                try:
-                    check(State(recorder))
-                except chain.rules.module("pallet").InvariantBroken as error:
-                    yield Fault(DEFECT, "invariant", detail=str(error))
-                self._inputs[check] = recorder.read
 
     def _list_refusals(self) -> list[Fault]:
         """Return the calls that an honest worker repeats although they are refused.
