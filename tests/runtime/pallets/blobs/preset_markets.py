@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from solvent.bench.market.harness.chain import NEVER
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
 from solvent.chain.rules import rules_of_block
@@ -25,8 +26,12 @@ FEES = TOKEN // 2
 
 @contextmanager
 def playing(preset: str, version: int = system.RULES_VERSION, **parameters: Any) -> Iterator[PalletMarket]:
-    """A market with one solver and one verifier, whose validators run their nodes."""
+    """A market with one solver and one verifier, whose validators run their nodes. Nobody votes in it."""
     with PalletMarket(Rules.of(version), preset, PEOPLE, faster=10, parameters=parameters) as market:
+        state = market.state
+        for vote in (market.rules.democracy.NEXT_LAUNCH, market.rules.council.TERM_END):  # `jump` stops at each
+            vote.put(state, NEVER)
+        market.chain.commit(state)
         market.solver(SOLVER)
         market.verifier(VERIFIER)
         for name in HOLDERS if preset == "mainnet" else ():
