@@ -17,7 +17,7 @@ from hypothesis.internal.conjecture import providers
 from hypothesis.internal.constants_ast import Constants
 
 from solvent.ml import progress
-from solvent.ml.capture.host import child_process
+from solvent.ml.capture.host import child_process, garbage
 from solvent.ml.training import local
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
@@ -28,7 +28,7 @@ from tests.support.tiers import (
     except_cases,
     find_marking_mistake,
     find_required_markers,
-    read_markers,
+    may_select_from,
 )
 
 # pytest shows the values of a failed assertion only in test files, and in these support modules.
@@ -71,9 +71,6 @@ settings.load_profile("solvent")
 NO_CONSTANTS = Constants()
 providers._get_local_constants = lambda: NO_CONSTANTS
 
-YOUNG_COLLECTIONS = 100
-"""Collections of young objects between two of all objects. With Python's 10, a growing chain is walked too often."""
-
 os.environ.setdefault(DRAFT_VARIABLE, "1")  # tests run the code in runtime/, unless they ask for `sealed_only`
 os.environ.setdefault(DRAFT_NAME_VARIABLE, "tests")  # or an edit of a comment in runtime/ would change every draw
 
@@ -101,8 +98,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Do not import a file that cannot have a selected test. Each pytest-xdist worker would pay for it."""
-    required = find_required_markers(config.getoption("markexpr"))
-    if collection_path.match("test_*.py") and not required <= read_markers(collection_path):
+    if collection_path.match("test_*.py") and not may_select_from(collection_path, config.getoption("markexpr")):
         return True
     return None
 
@@ -176,13 +172,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection() -> Generator[None, object, object]:
-    """Modules and tests live until the end, so the garbage collector need not walk them again and again."""
+    """Modules and tests live until the end, so the garbage collector need not walk them again and again.
+
+    Afterwards it runs less often than by default, since each collection also walks what a growing chain has added.
+    """
     gc.disable()
     try:
         return (yield)
     finally:
         gc.freeze()
-        gc.set_threshold(*gc.get_threshold()[:2], YOUNG_COLLECTIONS)
+        gc.set_threshold(garbage.YOUNG_OBJECTS)
         gc.enable()
 
 

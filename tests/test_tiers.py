@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.source_tree import PACKAGES, by_folder
-from tests.support.tiers import LONG_STORIES, ROOT, find_marking_mistake, get_folder, read_markers
+from tests.support.tiers import LONG_STORIES, ROOT, find_marking_mistake, get_folder, may_select_from, read_markers
 
 SLOWER = re.compile(r"mark\.(story|slow|extended(?!\(except_cases))\b")
 IMPORT = re.compile(r"^(?:from|import) (solvent[\w.]*)(?: import (\([^)]*\)|.*))?", re.MULTILINE)
@@ -83,6 +83,22 @@ def test_marks_that_would_put_a_test_into_the_wrong_step_are_found(tmp_path: Pat
     assert find_marking_mistake(path, {"extended", "thorough", "trio"}) is None
     assert "story in this file" in find_marking_mistake(path, {"story"})
     assert "extended or story too" in find_marking_mistake(path, {"thorough"})
+
+
+def test_a_file_is_not_imported_if_all_its_tests_belong_to_another_step(tmp_path: Path) -> None:
+    whole, partial = tmp_path / "test_whole.py", tmp_path / "test_partial.py"
+    mark = "pytest.mark.{}".format
+    whole.write_text(f"pytestmark = {mark('extended')}  # and not {mark('slow')}\n")
+    partial.write_text(f"@{mark('extended')}\n")
+    assert not may_select_from(whole, "not extended and not story")
+    assert may_select_from(partial, "not extended and not story")
+    assert may_select_from(whole, "extended and not slow")
+    assert may_select_from(whole, "not extended or slow")
+    assert not may_select_from(partial, "story")
+    slow = tmp_path / "test_slow.py"
+    slow.write_text(f"pytestmark = {mark('slow')}\n")
+    assert may_select_from(slow, "not extended and not slow"), "or only the full run would notice a broken import"
+    assert "which this test lacks" in find_marking_mistake(whole, set())
 
 
 @pytest.mark.parametrize("file", WHOLE_TASKS)

@@ -41,12 +41,31 @@ def read_markers(path: Path) -> frozenset[str]:
     return frozenset(marker for marker in MARKERS if f"mark.{marker}" in text)
 
 
-def find_required_markers(expression: str) -> set[str]:
-    """Return the markers that ``-m EXPRESSION`` requires of a test. It finds none unless all operators are ``and``."""
+@cache
+def read_module_markers(path: Path) -> frozenset[str]:
+    """Return the markers that a file gives all its tests, in a ``pytestmark`` of one line."""
+    lines = re.findall(r"^pytestmark = ([^#\n]*)", path.read_text("utf-8"), re.MULTILINE)
+    return frozenset(marker for marker in MARKERS if lines and f"mark.{marker}" in lines[-1])
+
+
+def list_conditions(expression: str) -> list[str]:
+    """Return the terms of ``-m EXPRESSION``, such as ``not slow``. It finds none unless all operators are ``and``."""
     terms = expression.split(" and ")
-    if not all(re.fullmatch(r"(not )?\w+", term) for term in terms):
-        return set()
-    return set(MARKERS).intersection(terms)
+    return terms if all(re.fullmatch(r"(not )?\w+", term) for term in terms) else []
+
+
+def find_required_markers(expression: str) -> set[str]:
+    """Return the markers that ``-m EXPRESSION`` requires of a test."""
+    return set(MARKERS).intersection(list_conditions(expression))
+
+
+def may_select_from(path: Path, expression: str) -> bool:
+    """Return whether ``-m EXPRESSION`` may select a test of this file, to judge by its text.
+
+    ``not thorough`` and ``not slow`` exclude no file, so that the ordinary run still imports such tests.
+    """
+    excluded = {f"not {marker}" for marker in read_module_markers(path) & {"extended", "story"}}
+    return find_required_markers(expression) <= read_markers(path) and excluded.isdisjoint(list_conditions(expression))
 
 
 def except_cases(cases: list[pytest.Function], mark: pytest.Mark) -> None:
@@ -69,6 +88,8 @@ def find_marking_mistake(path: Path, markers: set[str]) -> str | None:
     tiers = markers.intersection(MARKERS)
     if unwritten := sorted(tiers - read_markers(path)):
         return f"write pytest.mark.{unwritten[0]} in this file: its step imports only files that have this text"
+    if missing := sorted(read_module_markers(path) - tiers):
+        return f"the file's pytestmark names {missing[0]}, which this test lacks: mark the tests one by one instead"
     if tiers == {"thorough"} and get_folder(path) == "tests":
         return "mark it extended or story too: `make test` does not leave out thorough tests"
     return None
