@@ -55,7 +55,7 @@ def assert_first_loss_at_deadline(market: PresenceMarket, name: str) -> None:
 @RUNTIMES
 @pytest.mark.parametrize("stage", STAGES)
 def test_an_absent_worker_is_fined_at_the_deadline_that_it_was_told(stage: str, runtime: int) -> None:
-    market = PresenceMarket(solvers=2, verifiers=2, runtime=runtime, day=5_000)
+    market = PresenceMarket(solvers=2, verifiers=2, runtime=runtime)
     reach, duty = STAGES[stage]
     name = reach(market)
     assert look(market, name).obligations[0].duty == duty
